@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::raft::MAX_PACK_COMMANDS;
-use mqtt::{QoS, SubOptions};
+use mqtt::QoS;
 use rustix::time::{ClockId, clock_gettime};
 use state::{
-    Claim, Claimant, Command, NodeInfo, Outcome, Pack, Release, Start, State, Subscription, WillFate,
+    Claim, Claimant, Command, NodeInfo, Outcome, Pack, Release, Start, State, StoredOptions, Subscription,
+    WillFate,
 };
 
 use crate::report::Table;
@@ -61,7 +62,7 @@ pub(super) fn filter(number: usize) -> Box<str> {
 
 pub(super) fn subscribe(number: usize, claimed: &Outcome) -> Command {
     let Outcome::Claimed { incarnation, .. } = claimed else { panic!("{claimed:?}") };
-    let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() };
+    let options = StoredOptions { qos: QoS::AtLeastOnce, ..StoredOptions::default() };
     let subscriptions = vec![Subscription { filter: filter(number), options, id: 0 }];
     Command::Subscribe {
         client: client(number),

@@ -122,9 +122,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use mqtt::{Message, QoS, SubOptions};
+    use mqtt::{Message, QoS};
     use state::limits::{NodeLimits, QueueLimits};
-    use state::{Claim, Claimant, Command, NodeInfo, Pack, Publish, Start, Subscription};
+    use state::{Claim, Claimant, Command, NodeInfo, Pack, Publish, Start, StoredOptions, Subscription};
     use util::fixture::first_format;
 
     fn header() -> Header {
@@ -144,7 +144,7 @@ mod tests {
             expiry_s: u32::MAX,
             ..Claim::new(client.clone(), Claimant::client(10))
         };
-        let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() };
+        let options = StoredOptions { qos: QoS::AtLeastOnce, ..StoredOptions::default() };
         let message = Message {
             topic: "a/b".into(),
             payload: b"payload".as_slice().into(),

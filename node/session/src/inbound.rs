@@ -617,7 +617,11 @@ fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &mut Batch) 
         subscribe.user_properties.iter().find(|(name, _)| *name == "stream-offset").map(|(_, value)| value);
     let filters = global_filters(conn, subscribe.filters.iter().map(|item| item.filter));
     let items: SmallVec<[SubscribeItem<'_>; 4]> = (subscribe.filters.iter().zip(&filters))
-        .map(|(item, filter)| SubscribeItem { filter, options: options_of(conn, &item), stream_offset })
+        .map(|(item, filter)| SubscribeItem {
+            filter,
+            options: options_of(conn, &item).into(),
+            stream_offset,
+        })
         .collect();
     if conn.context().is_traced() {
         for item in &items {

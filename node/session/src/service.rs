@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 
 use accounting::MemoryAccount;
-use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, SubOptions, Version};
-use state::{DeliveryStep, Incarnation, QueueSeq};
+use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, Version};
+use state::{DeliveryStep, Incarnation, QueueSeq, StoredOptions};
 
 use super::{AuthStep, Conn, DeliveryInterest, DeliveryStage, Event, JobTicket, LogIn, Metric, SentMessage};
 
@@ -67,7 +67,7 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug)]
 pub struct SubscribeItem<'a> {
     pub filter: &'a str,
-    pub options: SubOptions,
+    pub options: StoredOptions,
     /// The packet's user property `stream-offset`.
     pub stream_offset: Option<&'a str>,
 }

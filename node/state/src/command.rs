@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::{Message, QoS};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -14,7 +14,7 @@ use crate::sharing::Sharing;
 use crate::{
     Advance, Assignment, Change, ClockReport, DateReport, DelayedChange, DelayedId, Drain, Dropped, Epoch,
     FeedId, FlowCommand, Incarnation, LogIndex, Login, NodeId, Pressure, QueueSeq, Record, Replay, Start,
-    StreamCommand, Unchanged, Will, WillFate, WorkCommand,
+    StoredOptions, StreamCommand, Unchanged, Will, WillFate, WorkCommand,
 };
 
 /// The commands that one node put into one log entry. An origin's packs are applied once each, in the order
@@ -53,7 +53,7 @@ pub struct NodeInfo {
 pub struct Subscription {
     /// The whole filter as subscribed, `$share/group/…` included.
     pub filter: Box<str>,
-    pub options: SubOptions,
+    pub options: StoredOptions,
     /// Subscription identifier; 0: none.
     pub id: u32,
 }

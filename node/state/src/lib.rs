@@ -48,6 +48,7 @@ mod sessions;
 mod sharing;
 mod snapshot;
 mod streams;
+mod subscription;
 mod survey;
 mod syntax;
 #[cfg(test)]
@@ -107,19 +108,17 @@ pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
 pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
 pub use retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
 pub use routing::dedup::{DedupTotals, message_id};
-pub use routing::overlap::Overlap;
 pub use routing::quota::FilterQuota;
 pub use routing::shared;
 pub use sessions::logins::{ClientOfUser, Login};
 pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};
-pub use sessions::presubscribe::{Maker, QueueAlias, retain_handling};
-pub use sessions::suspension::Suspended;
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
 pub use streams::erasure::{Erase, Erasures, Swept};
 pub use streams::places::{Place, Places, ReadSpan, Seek, StreamPage};
 pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
+pub use subscription::{Maker, Overlap, StoredOptions, SubscriptionFlags};
 pub use survey::measure::FrozenUsage;
 pub use survey::{
     Backlog, Cut, DiskBudget, Enforcement, Evictor, FeedRange, FrozenBacklogs, HeadOffsets, Needed,

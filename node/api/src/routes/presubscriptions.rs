@@ -6,12 +6,12 @@ use auth::{Membership, Subject, SubscriptionTemplate, TemplateValues, read_subsc
 use axum::Extension;
 use axum::extract::State;
 use broker::audit;
-use mqtt::{QoS, SubOptions, topic};
+use mqtt::{QoS, topic};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 use server::{Member, Node};
-use state::{Added, Incarnation, Login, NodeId};
+use state::{Added, Incarnation, Login, NodeId, StoredOptions};
 
 use super::clients::kick::refuse_flow_queue;
 use super::clients::no_such_client;
@@ -58,7 +58,7 @@ pub async fn subscribe(
             Some(Some(Added::Replaced)) => "replaced",
             Some(_) => "refused",
         };
-        let of = |(at, (filter, _)): (usize, &(Box<str>, SubOptions))| SubscribedFilter {
+        let of = |(at, (filter, _)): (usize, &(Box<str>, StoredOptions))| SubscribedFilter {
             filter: filter.to_string(),
             result: result(at).to_owned(),
         };
@@ -124,7 +124,7 @@ fn fill(
     id: &str,
     templates: &[SubscriptionTemplate],
     levels_max: usize,
-) -> Result<Vec<(Box<str>, SubOptions)>, ApiError> {
+) -> Result<Vec<(Box<str>, StoredOptions)>, ApiError> {
     let login = member.broker.state().sessions().login(id).unwrap_or_default();
     let tenant = member.broker.state().settings().owning_tenant(id);
     let values = TemplateValues { tenant: tenant.as_ref(), ..values(id, &login) };
@@ -155,7 +155,7 @@ async fn refuse_forbidden(
     node: &Arc<Node>,
     member: &Arc<Member>,
     id: &str,
-    subscriptions: &[(Box<str>, SubOptions)],
+    subscriptions: &[(Box<str>, StoredOptions)],
 ) -> Result<(), ApiError> {
     let owner: Option<(NodeId, _, Incarnation)> = member.broker.state().sessions().owner(id);
     if let Some((owner, _, incarnation)) = owner {

@@ -9,7 +9,7 @@ use mqtt::topic::{self, matches, parse_share};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use server::{Member, Node};
-use state::{Listed, Maker, NodeId, Span, Subscription, Walked, rank, retain_handling, walk_clients};
+use state::{Listed, NodeId, Span, Subscription, Walked, rank, walk_clients};
 use util::env;
 
 use super::clients;
@@ -214,8 +214,8 @@ fn subscription_info(client: &Listed<'_>, subscription: &Subscription) -> Subscr
         qos: options.qos as u8,
         no_local: options.no_local,
         retain_as_published: options.retain_as_published,
-        retain_handling: retain_handling(options),
-        made_by: Maker::of(options).name().to_owned(),
+        retain_handling: options.flags.retain_handling(),
+        made_by: options.flags.maker().name().to_owned(),
         id: (subscription.id != 0).then_some(subscription.id),
         persistent: client.is_persistent(),
         node: None,

@@ -54,7 +54,7 @@ impl ReadAccess<'_> {
         }
         let (node, client) = (&self.acl.node, self.client.client());
         let subscriptions = node.state().routing().matching_options(client, topic, share);
-        if subscriptions.iter().any(|options| self.is_exempt(Maker::of(*options))) {
+        if subscriptions.iter().any(|options| self.is_exempt(options.flags.maker())) {
             return true;
         }
         if subscriptions.is_empty() {
@@ -97,7 +97,7 @@ impl ReadAccess<'_> {
     pub fn permits_filter(&self, filter: &str) -> bool {
         let subscription = self.acl.node.state().sessions().subscription(self.client.client(), filter);
         subscription.is_some_and(|Subscription { options, .. }| {
-            self.is_exempt(Maker::of(options)) || self.can_subscribe(filter, options.qos)
+            self.is_exempt(options.flags.maker()) || self.can_subscribe(filter, options.qos)
         })
     }
 
@@ -135,7 +135,7 @@ impl ReadAccess<'_> {
             // Readers and workers follow the ACL by themselves.
             let needs_membership =
                 has_group_rules && !is_source(&filter) && self.needs_membership(&filter, options.qos);
-            if Maker::of(options) == Maker::Client {
+            if options.flags.maker() == Maker::Client {
                 remove.extend(needs_membership.then_some(filter));
             } else if needs_membership && has_backlog {
                 // Without the subscription, `permits_persistent` would take its backlog for that of a former member.

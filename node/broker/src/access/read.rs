@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use auth::{Ask, Effect, Rule, Subject};
 use mqtt::topic::{filters_overlap, is_reserved, matches};
-use mqtt::{QoS, SubOptions, tenant};
+use mqtt::{QoS, tenant};
 use session::Conn;
 use state::limits::SINK_FILTERS_MAX;
 use state::{
-    Maker, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, StreamConfig, StreamFilter, WORKER_PREFIX, is_source,
-    worker_queue,
+    Maker, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, StoredOptions, StreamConfig, StreamFilter,
+    WORKER_PREFIX, is_source, worker_queue,
 };
 
 use super::Acl;
@@ -99,13 +99,13 @@ impl Acl {
 
 impl<C: AclClient> ReadAccess<'_, C> {
     /// Decides a new subscription. A `$queue/…` alias has its shared form already.
-    pub fn request(&self, filter: &str, options: SubOptions) -> Decision {
-        let is_own = Maker::of(options) == Maker::Client;
+    pub fn request(&self, filter: &str, options: StoredOptions) -> Decision {
+        let is_own = options.flags.maker() == Maker::Client;
         self.decide_filter(filter, options.qos, if is_own { Visibility::Visible } else { Visibility::Hidden })
     }
 
     /// Whether [`Self::request`] allows it, without copying the rule for an ordinary filter.
-    pub fn permits_request(&self, filter: &str, options: SubOptions) -> bool {
+    pub fn permits_request(&self, filter: &str, options: StoredOptions) -> bool {
         match is_source(filter) {
             true => self.request(filter, options).0,
             false => self.can_subscribe(filter, options.qos),

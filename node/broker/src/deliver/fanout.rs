@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mqtt::{Message, Publication, QoS};
 use session::{Conn, Copies, Delivered, Delivery, GroupDelivery, Metric};
 use smallvec::SmallVec;
-use state::{AtQos0, Overlap};
+use state::AtQos0;
 
 use super::Dispatcher;
 use crate::subscribe::index::Matches;
@@ -149,7 +149,7 @@ impl<'a> Fanout<'a> {
         }
         let mut all: SmallVec<[&Subscriber; 16]> = matches.iter().flat_map(Recipients::iter).collect();
         all.retain(|s| !(s.options.no_local && s.conn.client() == self.publication.publisher));
-        let copy_of = |s: &&Subscriber| (s.conn.id(), Overlap::key(s.options, s.id));
+        let copy_of = |s: &&Subscriber| (s.conn.id(), s.options.copy_key(s.id));
         all.sort_by_key(|s| (copy_of(s), s.id));
         for same in all.chunk_by(|a, b| copy_of(a) == copy_of(b)) {
             if self.rechecks && !same.iter().any(|s| self.permits_clean(s, None)) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use session::Conn;
-use state::{Command, Maker, Subscription, Suspended};
+use state::{Command, Subscription};
 use tokio::sync::Notify;
 use util::env;
 
@@ -47,7 +47,7 @@ impl Suspensions {
         let Some((client, incarnation)) = conn.claim() else { return false };
         let subscription = self.node.state().sessions().subscription(client, filter);
         let Some(member) = subscription else { return false };
-        if Suspended::is_set(member.options) {
+        if member.options.flags.is_suspended() {
             return true;
         }
         let is_denied = self.is_denied(conn, &member);
@@ -119,6 +119,6 @@ impl Suspensions {
     }
 
     fn is_denied(&self, conn: &Conn, Subscription { filter, options, .. }: &Subscription) -> bool {
-        self.acl.read_access(conn).suspends(filter, options.qos, Maker::of(*options))
+        self.acl.read_access(conn).suspends(filter, options.qos, options.flags.maker())
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mqtt::{Publication, QoS, SubOptions};
+use mqtt::{Publication, QoS};
 use smallvec::SmallVec;
-use state::NodeId;
 use state::shared::{Slot, Strategy, choose, key_of, key_of_node};
+use state::{NodeId, StoredOptions};
 
 use super::SharedSubscriptions;
 use crate::subscribe::subscribers::Subscriber;
@@ -104,7 +104,8 @@ impl SharedSubscriptions {
             found.push((client.clone(), id, retain_as_published));
         });
         let subscriber = |(client, id, retain_as_published): (Arc<str>, u32, bool)| {
-            let options = SubOptions { qos: QoS::AtMostOnce, retain_as_published, ..SubOptions::default() };
+            let options =
+                StoredOptions { qos: QoS::AtMostOnce, retain_as_published, ..StoredOptions::default() };
             Some(Subscriber { conn: self.node.clients.get(&client)?, options, id })
         };
         found.into_iter().filter_map(subscriber).collect()

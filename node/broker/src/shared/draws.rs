@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster::peer::forward::ToGroup;
 use mqtt::{Message, QoS};
 use parking_lot::Mutex;
-use state::{Command, ConsumerId, Maker};
+use state::{Command, ConsumerId};
 
 use super::SharedSubscriptions;
 use crate::backlog::Backlogs;
@@ -98,7 +98,7 @@ impl SharedSubscriptions {
         if acl.rechecks_subscriptions() {
             members.retain(|Subscriber { conn, options, .. }| {
                 conn.deliveries().room(options.qos) == 0
-                    || !acl.read_access(conn).suspends(filter, options.qos, Maker::of(*options))
+                    || !acl.read_access(conn).suspends(filter, options.qos, options.flags.maker())
             });
         }
         members

@@ -174,7 +174,7 @@ fn refuse_more(
 
 #[cfg(test)]
 mod tests {
-    use mqtt::SubOptions;
+    use state::StoredOptions;
 
     use super::*;
 
@@ -183,7 +183,7 @@ mod tests {
         let filters = ["a", "$share/g/a", "$share/h/a", "$share/g/a", "$share/i/a", "$share/h/a", "b"];
         let items = filters.map(|filter| SubscribeItem {
             filter,
-            options: SubOptions::default(),
+            options: StoredOptions::default(),
             stream_offset: None,
         });
         let refused = |most, have| {

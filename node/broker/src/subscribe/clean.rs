@@ -8,11 +8,11 @@ use session::{Conn, SubscribeItem};
 use state::limits::REPLAY_VISITS_MAX;
 use state::{Command, PRESENCE, Subscription};
 
+use super::Subscriptions;
 use super::filters::Filters;
 use super::index::{RouteChange, RouteWait};
 use super::initial_presence::InitialPresence;
 use super::subscribers::Subscriber;
-use super::{Subscriptions, gets_all};
 
 /// Subscriptions that are made while the index is locked.
 const FILTERS_PER_LOCK: usize = 32;
@@ -62,7 +62,8 @@ impl Subscriptions {
                 // Set this before anything finds the subscription, because nothing may overtake its retained
                 // messages. What an earlier subscription has not got yet still follows, unless it is all sent
                 // again.
-                let mut replay = state.retained().replay(item.filter, item.options, subscription_id, new);
+                let mut replay =
+                    state.retained().replay(item.filter, item.options.into(), subscription_id, new);
                 if let Some(replay) = replay.take_if(|_| item.filter.starts_with(PRESENCE)) {
                     presence.push(item.filter, replay);
                 }
@@ -70,8 +71,8 @@ impl Subscriptions {
                 if begins {
                     conn.retained().set_replay(item.filter, replay);
                 }
-                let gets_all = gets_all(item.options, new);
-                self.sys.join(conn, item.filter, item.options, subscription_id, gets_all);
+                let gets_all = item.options.wants_retained(new);
+                self.sys.join(conn, item.filter, item.options.into(), subscription_id, gets_all);
                 if begins {
                     break;
                 }
@@ -83,7 +84,8 @@ impl Subscriptions {
             }
             drop(state);
             let (some, others) = rest.split_at(made);
-            some.iter().for_each(|item| self.observers.tap_subscribed(conn, item.filter, item.options));
+            some.iter()
+                .for_each(|item| self.observers.tap_subscribed(conn, item.filter, item.options.into()));
             rest = others;
         }
         presence.send(self, conn, &wait);

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mqtt::{QoS, ReasonCode, SubOptions};
+use mqtt::{QoS, ReasonCode};
 use session::{Cause, Conn, Reason, SubscribeItem};
-use state::{Added, Maker, QUEUE_PREFIX, QueueAlias, Subscription, flow_of_queue, local_to_sink};
+use state::{Added, QUEUE_PREFIX, StoredOptions, Subscription, flow_of_queue, local_to_sink};
 use tokio::sync::oneshot;
 use util::env;
 
@@ -57,7 +57,7 @@ impl EarlyWorkers {
         let conns: Vec<Arc<Conn>> = {
             let index = self.0.index.read();
             let Some(members) = index.members(shared) else { return };
-            let early = members.subscribers.iter().filter(|member| QueueAlias::is_set(member.options));
+            let early = members.subscribers.iter().filter(|member| member.options.flags.is_queue_alias());
             early.take(MEMBERS_PER_SCAN).map(|member| member.conn.clone()).collect()
         };
         conns.iter().for_each(|conn| disconnect(conn, filter, "subscribe again"));
@@ -83,7 +83,8 @@ impl EarlyWorkers {
     /// present. The removal comes last, so a later scan finishes an interrupted conversion.
     async fn convert(&self, conn: &Arc<Conn>, filter: &str, old: &Subscription) -> Option<()> {
         let qos = old.options.qos.min(QoS::AtLeastOnce);
-        let options = SubOptions { qos, ..QueueAlias::set(old.options, false) };
+        let mut options = StoredOptions { qos, ..old.options };
+        options.flags.set_queue_alias(false);
         let is_subscribed = self.0.node.state().sessions().is_subscribed(conn.client(), filter);
         let (added, why) = if is_subscribed {
             (Added::Replaced, String::new())
@@ -97,7 +98,7 @@ impl EarlyWorkers {
         match added {
             Added::Refused => disconnect(conn, filter, &format!("the subscription was removed: {why}")),
             // The client unsubscribed meanwhile.
-            Added::New if !existed && !Maker::of(options).is_renewed() => {
+            Added::New if !existed && !options.flags.maker().is_renewed() => {
                 self.unsubscribe(conn, filter).await?;
             }
             Added::New | Added::Replaced => {}
@@ -106,7 +107,7 @@ impl EarlyWorkers {
     }
 
     /// Why a SUBSCRIBE to `filter` would be refused.
-    fn refusal(&self, conn: &Conn, filter: &str, options: SubOptions) -> Option<String> {
+    fn refusal(&self, conn: &Conn, filter: &str, options: StoredOptions) -> Option<String> {
         let (codes, reason) =
             self.0.authorize(conn, &[SubscribeItem { filter, options, stream_offset: None }]);
         codes

@@ -442,9 +442,9 @@ mod tests {
     use rustix::time::{ClockId, clock_gettime};
 
     use super::*;
-    use mqtt::SubOptions;
     use session::Limits;
     use session::testing::Harness;
+    use state::StoredOptions;
 
     const GROUPS: usize = 20_000;
     /// Far above what it takes, and far below what it would if each looked through the others.
@@ -460,7 +460,7 @@ mod tests {
     fn a_filter_is_stored_once() {
         let conn = Harness::new(Limits::default()).conn;
         let (mut index, wait) = (SubscriberIndex::default(), RouteWait::new(Box::new(|| {})));
-        let subscriber = Subscriber { conn: conn.clone(), options: SubOptions::default(), id: 0 };
+        let subscriber = Subscriber { conn: conn.clone(), options: StoredOptions::default(), id: 0 };
         assert_eq!(index.subscribe("a/b", subscriber, &wait), (true, RouteChange::Add(1)));
         let of_state: Arc<str> = "a/b".into();
         assert_eq!(index.live(&[("a/b".into(), 1)], |_| Some(&of_state)).len(), 1);
@@ -475,7 +475,7 @@ mod tests {
         let filters: Vec<String> = (0..GROUPS).map(|n| format!("$share/{n:05}/t")).collect();
         let begun = clock_gettime(ClockId::ThreadCPUTime).tv_sec;
         for filter in &filters {
-            let subscriber = Subscriber { conn: conn.clone(), options: SubOptions::default(), id: 0 };
+            let subscriber = Subscriber { conn: conn.clone(), options: StoredOptions::default(), id: 0 };
             let (new, change) = index.subscribe(filter, subscriber, &wait);
             assert!(new && matches!(change, RouteChange::Add(_)));
         }

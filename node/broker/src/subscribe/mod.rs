@@ -23,12 +23,10 @@ mod unsubscribe;
 
 use std::sync::Arc;
 
-use mqtt::{QoS, ReasonCode, SubOptions, Version, topic};
+use mqtt::{QoS, ReasonCode, Version, topic};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
-use state::{
-    Added, Command, LogIndex, Outcome, QueueAlias, Start, Subscription, is_of_stream, retain_handling,
-};
+use state::{Added, Command, LogIndex, Outcome, Start, StoredOptions, Subscription, is_of_stream};
 
 use self::index::IndexLock;
 use self::quota::CleanQuota;
@@ -128,7 +126,8 @@ impl Subscriptions {
             }
             LeaseCheck::Wait => {}
         }
-        let owned: Vec<(Box<str>, SubOptions)> = items.iter().map(|i| (i.filter.into(), i.options)).collect();
+        let owned: Vec<(Box<str>, StoredOptions)> =
+            items.iter().map(|i| (i.filter.into(), i.options)).collect();
         let bytes =
             owned.iter().map(|(filter, _)| filter.len() + size_of::<SubscribeItem<'_>>()).sum::<usize>();
         let stream_offset = items.first().and_then(|item| item.stream_offset).map(Box::<str>::from);
@@ -299,13 +298,14 @@ impl Subscriptions {
                 for (at, Subscription { filter, options, id }) in of_servers {
                     let added = added.get(at).copied().unwrap_or(Added::Refused);
                     if added != Added::Refused {
-                        this.sys.join(&conn, &filter, options, id, gets_all(options, added == Added::New));
+                        let gets_all = options.wants_retained(added == Added::New);
+                        this.sys.join(&conn, &filter, options.into(), id, gets_all);
                     }
                 }
                 for (subscription, _) in
                     tapped.iter().zip(&added).filter(|(_, added)| **added != Added::Refused)
                 {
-                    this.observers.tap_subscribed(&conn, &subscription.filter, subscription.options);
+                    this.observers.tap_subscribed(&conn, &subscription.filter, subscription.options.into());
                 }
                 this.queues.deliver_queued(&conn);
                 done(applied.at.index, added);
@@ -321,9 +321,11 @@ fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeIt
     }
     // Retries make a job at-least-once.
     let qos = if shared.is_some() { item.options.qos } else { item.options.qos.min(QoS::AtLeastOnce) };
-    let options = SubOptions { qos, no_local: false, ..item.options };
-    // The mark tells it from an explicit `$share/$queue/…`.
-    let options = if shared.is_some() { QueueAlias::set(options, true) } else { options };
+    let mut options = StoredOptions { qos, no_local: false, ..item.options };
+    if shared.is_some() {
+        // This tells it from an explicit `$share/$queue/…`.
+        options.flags.set_queue_alias(true);
+    }
     SubscribeItem { filter: shared.unwrap_or(item.filter), options, ..item }
 }
 
@@ -331,15 +333,6 @@ fn of_queue<'a>(item: SubscribeItem<'a>, shared: Option<&'a str>) -> SubscribeIt
 pub(super) fn take_batch<T>(all: &mut Vec<T>) -> Vec<T> {
     let rest = all.split_off(all.len().min(FILTERS_AT_ONCE));
     std::mem::replace(all, rest)
-}
-
-/// Whether a subscription gets the messages from before it [MQTT-3.3.1-9 to MQTT-3.3.1-11].
-pub fn gets_all(options: SubOptions, is_new: bool) -> bool {
-    match retain_handling(options) {
-        0 => true,
-        1 => is_new,
-        _ => false,
-    }
 }
 
 /// Refuses all filters. SUBACK of 3.x cannot say why, so a 3.x connection is closed.

@@ -18,6 +18,8 @@ impl OverlapPolicy {
     /// The items of a SUBSCRIBE that has a subscription identifier, with the options to store.
     pub(crate) fn mark<'a>(&self, items: &[SubscribeItem<'a>]) -> Vec<SubscribeItem<'a>> {
         let overlap = *self.overlap.lock();
-        items.iter().map(|item| SubscribeItem { options: overlap.mark(item.options), ..*item }).collect()
+        let mut marked = items.to_vec();
+        marked.iter_mut().for_each(|item| item.options.flags.set_overlap(overlap));
+        marked
     }
 }

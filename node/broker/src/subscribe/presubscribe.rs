@@ -12,7 +12,7 @@ use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
-use state::{Command, Maker, Outcome, Start, Subscription, Unchanged};
+use state::{Command, Maker, Outcome, Start, StoredOptions, Subscription, Unchanged};
 
 use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
@@ -96,7 +96,7 @@ impl Presubscriptions {
         for Subscription { filter, options, id } in subscriptions {
             // If subscriptions are rechecked, so is each value.
             if self.acl.rechecks_subscriptions() || self.acl.read_access(conn).permits_filter(&filter) {
-                self.subscriptions.sys.join(conn, &filter, options, id, false);
+                self.subscriptions.sys.join(conn, &filter, options.into(), id, false);
             }
         }
     }
@@ -172,7 +172,7 @@ impl Presubscriptions {
                 this.subscriptions.clean_subscriptions(conn.clone(), "").collect();
             // A member of many groups has thousands of both.
             let (wanted, subscribed) = (filters_of(&add), filters_of(&present));
-            let of_groups = present.iter().filter(|known| Maker::of(known.options) == Maker::Group);
+            let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
             let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
             let remove = this.filters_to_remove(&conn, left.map(|known| known.filter.clone()).collect());
             add.retain(|wanted| !subscribed.contains(&*wanted.filter));
@@ -228,7 +228,7 @@ impl Presubscriptions {
                 Ok(filter) => {
                     wanted.push(Subscription {
                         filter,
-                        options: Maker::Connect.sign(template.options),
+                        options: StoredOptions::new(template.options, Maker::Connect),
                         id: 0,
                     });
                 }
@@ -281,9 +281,10 @@ impl Presubscriptions {
     pub fn resolve(
         &self,
         mut filter: Box<str>,
-        mut options: SubOptions,
-    ) -> Result<(Box<str>, SubOptions), String> {
+        requested: SubOptions,
+    ) -> Result<(Box<str>, StoredOptions), String> {
         let sources = &self.subscriptions.sources;
+        let mut options = StoredOptions::from(requested);
         sources.resolve(&mut filter, &mut options);
         let item = SubscribeItem { filter: &filter, options, stream_offset: None };
         sources.check(&item).map_err(|refusal| refusal.text)?;
@@ -298,15 +299,16 @@ impl Presubscriptions {
     pub async fn subscribe_client(
         &self,
         client: &str,
-        subscriptions: &[(Box<str>, SubOptions)],
+        subscriptions: &[(Box<str>, StoredOptions)],
         expiry_s: Option<u32>,
     ) -> Result<Option<Vec<state::Added>>, ChangeFailed> {
-        let signed = subscriptions.iter().map(|(filter, options)| Subscription {
-            filter: filter.clone(),
-            options: Maker::Operator.sign(*options),
-            id: 0,
-        });
-        let (client, subscriptions): (Arc<str>, Vec<_>) = (client.into(), signed.collect());
+        let by_operator = |(filter, options): &(Box<str>, StoredOptions)| {
+            let mut options = *options;
+            options.flags.set_maker(Maker::Operator);
+            Subscription { filter: filter.clone(), options, id: 0 }
+        };
+        let subscriptions: Vec<_> = subscriptions.iter().map(by_operator).collect();
+        let client: Arc<str> = client.into();
         let creates_session = expiry_s.is_some_and(|expiry_s| expiry_s > 0);
         let reserved =
             self.subscriptions.admission.operator_subscriptions(&client, &subscriptions, creates_session);

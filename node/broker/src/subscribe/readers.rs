@@ -21,7 +21,7 @@ impl Subscriptions {
         let mut replaced = Vec::new();
         for item in items {
             replaced.extend(self.occupant(conn, item.filter));
-            self.sources.attach(conn, item.filter, item.options, id, start);
+            self.sources.attach(conn, item.filter, item.options.into(), id, start);
         }
         replaced.retain(|filter| !StreamFilter::is_bounded(filter) && !self.has_reader(conn, filter));
         if !replaced.is_empty() {

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use mqtt::topic::parse_share;
 use mqtt::{ReasonCode, SubOptions};
 use session::{Conn, Ended, SubscribeItem};
-use state::{QUEUE_PREFIX, Start, StreamFilter, Subscription, WORKER_PREFIX, is_of_stream, is_source};
+use state::{
+    QUEUE_PREFIX, Start, StoredOptions, StreamFilter, Subscription, WORKER_PREFIX, is_of_stream, is_source,
+};
 
 use super::of_queue;
 use super::sys::shares_only_values;
@@ -50,7 +52,7 @@ impl Sources {
     }
 
     /// Makes a subscription by the server what it would be in a SUBSCRIBE. The state must not be locked.
-    pub(super) fn resolve(&self, filter: &mut Box<str>, options: &mut SubOptions) {
+    pub(super) fn resolve(&self, filter: &mut Box<str>, options: &mut StoredOptions) {
         let shared = self.is_shared(filter).then(|| shared_form(filter));
         let item = SubscribeItem { filter, options: *options, stream_offset: None };
         *options = of_queue(item, shared.as_deref()).options;
@@ -136,7 +138,7 @@ impl Sources {
         }
         let subscriptions = self.node.state().sessions().source_subscriptions(conn.client());
         for Subscription { filter, options, id } in subscriptions {
-            self.serve(conn, &filter, (options, id), Start::default(), true);
+            self.serve(conn, &filter, (options.into(), id), Start::default(), true);
         }
     }
 
@@ -145,7 +147,7 @@ impl Sources {
         let subscription = self.node.state().sessions().subscription(conn.client(), filter);
         match subscription {
             Some(Subscription { options, id, .. }) => {
-                self.attach(conn, filter, options, id, Start::default())
+                self.attach(conn, filter, options.into(), id, Start::default())
             }
             None => self.detach(conn, filter),
         }

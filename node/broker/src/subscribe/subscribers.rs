@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mqtt::SubOptions;
 use session::Conn;
+use state::StoredOptions;
 use state::limits::ONLINE_MAX;
 
 /// Most subscribers in a chunk of a long list.
@@ -16,7 +16,7 @@ const CHUNKS_MANY: usize = ONLINE_MAX / CHUNK_MAX;
 #[derive(Clone)]
 pub struct Subscriber {
     pub conn: Arc<Conn>,
-    pub options: SubOptions,
+    pub options: StoredOptions,
     /// Subscription identifier; 0: none.
     pub id: u32,
 }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     fn subscriber(conn: &Arc<Conn>, id: u32) -> Subscriber {
-        Subscriber { conn: conn.clone(), options: SubOptions::default(), id }
+        Subscriber { conn: conn.clone(), options: StoredOptions::default(), id }
     }
 
     #[test]

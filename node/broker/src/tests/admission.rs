@@ -2,6 +2,7 @@
 
 use accounting::Class;
 use auth::{Access, Chain};
+use state::StoredOptions;
 
 use super::group_rules::Believing;
 use super::*;
@@ -84,7 +85,7 @@ async fn a_full_node_refuses_growth_and_admits_what_adds_nothing() {
     let subscriptions = bench.broker(A).state().sessions().subscriptions("device");
     assert_eq!(subscriptions.iter().map(|s| (&*s.filter, s.options.qos)).collect::<Vec<_>>(), [("old", Q2)]);
     assert_eq!(bench.broker(A).admission.refused(), refused + 3);
-    let filters = [(large.into(), SubOptions::default())];
+    let filters = [(large.into(), StoredOptions::default())];
     let presubscriptions = bench.broker(A).presubscriptions.clone();
     let by_operator = presubscriptions.subscribe_client("device", &filters, None).await;
     assert_eq!(by_operator, Err(state::Unchanged::NoMemory.into()));

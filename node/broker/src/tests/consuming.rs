@@ -29,7 +29,7 @@ async fn consume(bench: &mut Bench, node: NodeId) -> Result<Consumer, ConsumeErr
 async fn subscribe(bench: &mut Bench, filter: &str) {
     let (node, .., incarnation) = bench.broker(A).state().sessions().owner(FLOW).expect("claimed");
     let options = SubOptions { qos: Q1, no_local: true, retain_as_published: true, retain_handling: 2 };
-    let subscriptions = vec![state::Subscription { filter: filter.into(), options, id: 7 }];
+    let subscriptions = vec![state::Subscription { filter: filter.into(), options: options.into(), id: 7 }];
     bench.propose(
         node,
         Command::Subscribe {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::{Access, Authenticator, Chain, Judge, Login, Principal, Rules, Verdict};
 use session::Metric;
-use state::{Change, Maker, Outcome, Subscription};
+use state::{Change, Maker, Outcome, StoredOptions, Subscription};
 
 use super::*;
 
@@ -151,7 +151,7 @@ async fn start_open() -> (Bench, Client) {
 }
 
 fn subscribe_client(client: &str, filters: &[&str], qos: QoS) -> Command {
-    let options = Maker::Operator.sign(SubOptions { qos, ..SubOptions::default() });
+    let options = StoredOptions::new(SubOptions { qos, ..SubOptions::default() }, Maker::Operator);
     let subscriptions =
         filters.iter().map(|filter| Subscription { filter: (*filter).into(), options, id: 0 });
     Command::SubscribeClient {

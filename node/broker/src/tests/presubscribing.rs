@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use auth::SubscriptionTemplate;
-use state::{Added, Change, Unchanged};
+use state::{Added, Change, StoredOptions, Unchanged};
 
 use super::*;
 use crate::ChangeFailed;
@@ -86,7 +86,7 @@ async fn an_operator_subscribes_clients_of_other_nodes() {
     let broker = bench.broker(A).clone();
     let change = |client: &'static str, expiry_s| {
         let broker: Arc<Broker> = broker.clone();
-        let all = [("a".into(), SubOptions { qos: Q1, ..SubOptions::default() })];
+        let all = [("a".into(), StoredOptions { qos: Q1, ..StoredOptions::default() })];
         tokio::spawn(async move { broker.presubscriptions.subscribe_client(client, &all, expiry_s).await })
     };
     for (client, expiry_s, answer) in [

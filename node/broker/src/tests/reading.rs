@@ -8,7 +8,8 @@ use auth::{
 use mqtt::Tenant;
 use session::Metric;
 use state::{
-    Change, Maker, StreamCommand, StreamConfig, Subscription, TenantConfig, WorkCommand, WorkQueueConfig,
+    Change, Maker, StoredOptions, StreamCommand, StreamConfig, Subscription, TenantConfig, WorkCommand,
+    WorkQueueConfig,
 };
 use tokio::sync::watch;
 
@@ -303,7 +304,8 @@ impl Rig {
         for index in fresh {
             let Probe { way, name, filter, .. } = &self.probes[index];
             if *way == Way::Api {
-                let options = Maker::Operator.sign(SubOptions { qos: Q1, ..SubOptions::default() });
+                let options =
+                    StoredOptions::new(SubOptions { qos: Q1, ..SubOptions::default() }, Maker::Operator);
                 let subscriptions =
                     vec![Subscription { filter: self.mounted(filter).into(), options, id: 0 }];
                 let client = self.global(name);

@@ -1,6 +1,7 @@
 //! Shared subscriptions to `$SYS`: each client event goes to one member, and filters that match no event are refused.
 
 use super::*;
+use state::StoredOptions;
 
 /// Waits for `count` events in total. Returns their topics, and how many each member got.
 async fn topics(members: &mut [Client], count: usize) -> (Vec<String>, Vec<usize>) {
@@ -51,7 +52,7 @@ async fn a_shared_filter_that_matches_no_event_is_refused() {
     let mut bench = Bench::start(1).await;
     let client = bench.client(A, "client", 0).await;
     let code = |filter: &str| {
-        let item = session::SubscribeItem { filter, options: SubOptions::default(), stream_offset: None };
+        let item = session::SubscribeItem { filter, options: StoredOptions::default(), stream_offset: None };
         bench.broker(A).subscriptions.authorize(&client.conn, &[item]).0[0]
     };
     for below in ["", "/broker/#", "/+", "/brokers/+/clients/connected", "/brokers/+/clients/+/subscribed"] {

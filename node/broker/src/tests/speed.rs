@@ -54,8 +54,9 @@ pub async fn subscribe_others(bench: &mut Bench) {
     let filters = (0..OTHERS).map(other);
     let filters = filters.flat_map(|filter| [format!("{filter}/+"), format!("$share/g/{filter}"), filter]);
     let options = SubOptions { qos: Q1, ..SubOptions::default() };
-    let subscriptions =
-        filters.map(|filter| state::Subscription { filter: filter.into(), options, id: 0 }).collect();
+    let subscriptions = filters
+        .map(|filter| state::Subscription { filter: filter.into(), options: options.into(), id: 0 })
+        .collect();
     bench
         .outcome(
             B,

@@ -20,7 +20,7 @@ use crate::routing::shared::Shared;
 use crate::routing::shared::group::{Group, Member, Party};
 use crate::sessions::Sessions;
 use crate::sharing::{Strategy, choose};
-use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, Suspended};
+use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId};
 
 /// What happened to a message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -304,7 +304,7 @@ impl<'a> Dispatcher<'a> {
         let mut others = group
             .members()
             .iter()
-            .filter(|m| *m.client != *except && m.sub.is_durable() && !Suspended::is_set(m.sub.options));
+            .filter(|m| *m.client != *except && m.sub.is_durable() && !m.sub.options.flags.is_suspended());
         others.next().map(|member| queue(member, message))
     }
 
@@ -410,7 +410,7 @@ impl<'a> Dispatcher<'a> {
         };
         if !member.owner.is_some_and(|owner| self.cluster.nodes.is_up(owner))
             || among.except == Some(&*member.client)
-            || Suspended::is_set(member.sub.options)
+            || member.sub.options.flags.is_suspended()
         {
             return false;
         }

@@ -19,7 +19,7 @@ use crate::sessions::presence::Presence;
 use crate::sessions::session::Session;
 use crate::{
     Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Start,
-    StreamFilter, Subscription, Suspended, is_source,
+    StreamFilter, Subscription, is_source,
 };
 
 /// Cursors that a session may have however low its limit of subscriptions is.
@@ -339,7 +339,7 @@ impl SubscriptionHandler<'_> {
         // These are not the message's fault, so they do not count as moves.
         let (returned, refused): (Vec<_>, Vec<_>) = refused.into_iter().partition(|entry| {
             let member = entry.group().and_then(|full| session.subs.get(full));
-            member.is_some_and(|sub| Suspended::is_set(sub.options))
+            member.is_some_and(|sub| sub.options.flags.is_suspended())
         });
         if !returned.is_empty() {
             self.dispatcher().requeue(returned);

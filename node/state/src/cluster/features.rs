@@ -99,7 +99,7 @@ pub const JOB_EXPIRY_LEVEL: u32 = V0_2;
 pub const SPARKPLUG_LEVEL: u32 = V0_2;
 /// Since this level connections can be [rebalanced](crate::Rebalance).
 pub const REBALANCE_LEVEL: u32 = V0_2;
-/// Since this level a member of a shared subscription can be [suspended](crate::Suspended).
+/// Since this level a member of a shared subscription can be suspended.
 pub const SUSPENDED_MEMBERS_LEVEL: u32 = V0_2;
 
 impl Cluster {

@@ -246,7 +246,7 @@ impl<'a> RetainedView<'a> {
     /// The replay of retained messages for a clean session's new subscription, as of now; `None`: it gets
     /// none.
     pub fn replay(self, filter: &str, options: SubOptions, id: u32, is_new: bool) -> Option<Replay> {
-        let sub = Sub { options, id };
+        let sub = Sub { options: options.into(), id };
         if !sub.wants_retained(filter, is_new) {
             return None;
         }

@@ -2,7 +2,6 @@
 
 pub(crate) mod dedup;
 pub(crate) mod index;
-pub(crate) mod overlap;
 pub(crate) mod quota;
 pub(crate) mod routes;
 pub mod shared;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use mqtt::topic::parse_share;
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::{Message, QoS};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use util::heap;
 
 use crate::cow_set::CowSet;
 use crate::retained::replay::Replayed;
-use crate::{AtQos0, Overlap, Subscription, retain_handling};
+use crate::{AtQos0, StoredOptions, Subscription};
 
 /// What a subscription says besides its filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sub {
-    pub options: SubOptions,
+    pub options: StoredOptions,
     /// Subscription identifier; 0: none.
     pub id: u32,
 }
@@ -29,21 +29,16 @@ impl Sub {
         self.options.qos > QoS::AtMostOnce
     }
 
-    /// See [`Overlap::key`].
+    /// See [`StoredOptions::copy_key`].
     #[inline]
     pub(crate) fn copy_key(&self) -> u32 {
-        Overlap::key(self.options, self.id)
+        self.options.copy_key(self.id)
     }
 
     /// Whether the retained messages go to a subscription [MQTT-3.3.1-9 to MQTT-3.3.1-11]: to a
     /// shared one they do not [MQTT-4.8.2].
     pub(crate) fn wants_retained(&self, filter: &str, is_new: bool) -> bool {
-        parse_share(filter).is_none()
-            && match retain_handling(self.options) {
-                0 => true,
-                1 => is_new,
-                _ => false,
-            }
+        parse_share(filter).is_none() && self.options.wants_retained(is_new)
     }
 
     /// A message as the first one of the subscription.
@@ -239,7 +234,7 @@ impl Subscribers {
     }
 }
 
-/// One copy of a message for a session; see [`Overlap`].
+/// One copy of a message for a session; see [`Overlap`](crate::Overlap).
 #[derive(Debug)]
 pub(crate) struct Hit<'a> {
     pub client: &'a Arc<str>,

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use mqtt::SubOptions;
-
 use super::session::{LastClaim, Session};
 use super::view::SessionsView;
 use super::{Claimed, Sessions};
@@ -12,88 +10,7 @@ use crate::context::Context;
 use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};
 use crate::queues::Queues;
 use crate::routing::Routing;
-use crate::{Cluster, Effect, Outcome, Subscription, Unchanged};
-
-/// Who made a subscription.
-///
-/// Stored subscriptions have no field for it, and their format stays as it is. Retain Handling needs two bits of its
-/// byte; this is in those above.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Maker {
-    /// The client, by SUBSCRIBE.
-    #[default]
-    Client,
-    /// The server, when the client connected.
-    Connect,
-    /// The server, because the client's user is a member of a group.
-    Group,
-    /// An operator. It stays like one that the client made.
-    Operator,
-}
-
-/// The bits of Retain Handling.
-const HANDLING: u8 = 0b11;
-const QUEUE_ALIAS: u8 = 0b1000;
-const MAKER_SHIFT: u32 = 4;
-
-impl Maker {
-    pub fn of(options: SubOptions) -> Self {
-        match (options.retain_handling >> MAKER_SHIFT) & 0b11 {
-            1 => Self::Connect,
-            2 => Self::Group,
-            3 => Self::Operator,
-            _ => Self::Client,
-        }
-    }
-
-    /// The options, with their maker.
-    #[must_use]
-    pub fn sign(self, options: SubOptions) -> SubOptions {
-        let maker = match self {
-            Self::Client => 0,
-            Self::Connect => 1,
-            Self::Group => 2,
-            Self::Operator => 3,
-        };
-        let kept = options.retain_handling & (HANDLING | QUEUE_ALIAS);
-        SubOptions { retain_handling: kept | maker << MAKER_SHIFT, ..options }
-    }
-
-    /// As the HTTP API calls it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Connect => "connect",
-            Self::Group => "group",
-            Self::Operator => "api",
-        }
-    }
-
-    /// Whether the subscription ends at the next CONNECT unless the server makes it again.
-    pub fn is_renewed(self) -> bool {
-        matches!(self, Self::Connect | Self::Group)
-    }
-}
-
-/// Marks a subscription to `$share/$queue/FILTER` that was requested as `$queue/FILTER`, in another spare bit.
-pub struct QueueAlias;
-
-impl QueueAlias {
-    #[must_use]
-    pub fn set(options: SubOptions, is_alias: bool) -> SubOptions {
-        let bit = if is_alias { QUEUE_ALIAS } else { 0 };
-        SubOptions { retain_handling: (options.retain_handling & !QUEUE_ALIAS) | bit, ..options }
-    }
-
-    pub fn is_set(options: SubOptions) -> bool {
-        options.retain_handling & QUEUE_ALIAS != 0
-    }
-}
-
-/// The Retain Handling of a stored subscription.
-pub fn retain_handling(options: SubOptions) -> u8 {
-    options.retain_handling & HANDLING
-}
+use crate::{Cluster, Effect, Maker, Outcome, Subscription, Unchanged};
 
 impl SubscriptionHandler<'_> {
     /// `Command::SubscribeClient`, after a sweep of the client. The owner of a clean session does it; see

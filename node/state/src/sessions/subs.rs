@@ -157,10 +157,10 @@ impl Serialize for Subs {
 
 #[cfg(test)]
 mod tests {
-    use mqtt::SubOptions;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::StoredOptions;
 
     proptest! {
         #[test]
@@ -170,7 +170,7 @@ mod tests {
             let name = |n: usize| if n == 3 { "3".repeat(FEW_FILTER_BYTES_MAX + 1) } else { format!("{n}/#") };
             let (mut subs, mut model) = (Subs::default(), BTreeMap::new());
             for (is_insert, n, id) in steps {
-                let (filter, sub) = (ArcStr::from(name(n)), Sub { options: SubOptions::default(), id });
+                let (filter, sub) = (ArcStr::from(name(n)), Sub { options: StoredOptions::default(), id });
                 if is_insert {
                     subs.insert(filter.clone(), sub);
                     model.insert(filter.clone(), sub);

@@ -2,31 +2,10 @@
 //!
 //! A suspended member still keeps its group durable, so the group's messages wait as they would for an offline one.
 
-use mqtt::SubOptions;
-
 use super::view::SessionsView;
 use crate::apply::shared::Dispatcher;
 use crate::apply::subscribe::SubscriptionHandler;
-use crate::routing::subscribers::Sub;
 use crate::{Incarnation, Outcome, Subscription};
-
-/// A spare bit in the byte of Retain Handling, like those of [`Maker`](crate::Maker).
-const SUSPENDED: u8 = 0b1000_0000;
-
-/// Marks the subscription of a suspended member. A new SUBSCRIBE replaces the options, and so reinstates it.
-pub struct Suspended;
-
-impl Suspended {
-    #[inline]
-    pub fn is_set(options: SubOptions) -> bool {
-        options.retain_handling & SUSPENDED != 0
-    }
-
-    fn set(options: SubOptions, suspend: bool) -> SubOptions {
-        let bit = if suspend { SUSPENDED } else { 0 };
-        SubOptions { retain_handling: (options.retain_handling & !SUSPENDED) | bit, ..options }
-    }
-}
 
 impl SubscriptionHandler<'_> {
     /// `Command::SuspendMember`. It never recreates a subscription that was removed since it was proposed.
@@ -45,7 +24,9 @@ impl SubscriptionHandler<'_> {
         let member =
             session.subs.get_key_value(filter).filter(|_| mqtt::topic::parse_share(filter).is_some());
         let Some((filter, sub)) = member else { return Outcome::Ok };
-        let (filter, sub) = (filter.clone(), Sub { options: Suspended::set(sub.options, suspend), ..*sub });
+        let filter = filter.clone();
+        let mut sub = *sub;
+        sub.options.flags.set_suspended(suspend);
         self.routing.link(&filter, key, sub, session.owner, session.is_parked);
         self.sessions.update(client, |session| session.subs.insert(filter, sub));
         Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx).hand_out_to(client);
@@ -58,7 +39,7 @@ impl SessionsView<'_> {
     pub fn suspended_subscriptions(self, client: &str) -> Vec<Subscription> {
         let Some(session) = self.sessions.session(client) else { return Vec::new() };
         let shared = session.shared_filters().filter_map(|filter| Some((filter, session.subs.get(filter)?)));
-        let suspended = shared.filter(|(_, sub)| Suspended::is_set(sub.options));
+        let suspended = shared.filter(|(_, sub)| sub.options.flags.is_suspended());
         suspended.map(|(filter, sub)| sub.with_filter(filter)).collect()
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use mqtt::topic::{is_servers, matches};
 
 use super::logins::{ClientOfUser, Login};
-use super::presubscribe::Maker;
 use super::{Claimed, Sessions};
 use crate::backlog::feeds::Feeds;
 use crate::limits::LOAD_BYTES;
+use crate::subscription::Maker;
 use crate::{
     Address, Claim, Cluster, DeliveryPage, Epoch, Incarnation, Listed, Loaded, NodeId, QUEUE_PREFIX,
     QueueSeq, Subscription, is_source,
@@ -242,13 +242,13 @@ impl<'a> SessionsView<'a> {
         makers: impl Fn(Maker) -> bool,
     ) -> (Vec<Subscription>, Vec<Box<str>>) {
         let Some(session) = self.sessions.session(client) else { return (wanted, Vec::new()) };
-        let made = session.subs.iter().filter(|(_, sub)| makers(Maker::of(sub.options)));
+        let made = session.subs.iter().filter(|(_, sub)| makers(sub.options.flags.maker()));
         // Groups can make thousands for each of very many clients.
         let filters: BTreeSet<&str> = wanted.iter().map(|wanted| &*wanted.filter).collect();
         let unwanted = made.filter(|(filter, _)| !filters.contains(filter.as_str()));
         let unwanted = unwanted.map(|(filter, _)| filter.as_str().into()).collect();
         let lacks = |wanted: &Subscription| match session.subs.get(&wanted.filter) {
-            Some(sub) => makers(Maker::of(sub.options)) && sub.options != wanted.options,
+            Some(sub) => makers(sub.options.flags.maker()) && sub.options != wanted.options,
             None => true,
         };
         (wanted.into_iter().filter(lacks).collect(), unwanted)

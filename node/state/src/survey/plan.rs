@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use mqtt::topic::{Index, parse_share};
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::{Message, QoS};
 use smallvec::SmallVec;
 
 use super::Evictor;
@@ -16,7 +16,7 @@ use crate::backlog::{Address, Advance, Body, FeedId, Filled, Offset, Record, Rec
 use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
 use crate::queues::{Pending, Queue, is_expired};
 use crate::routing::subscribers::Sub;
-use crate::{ConsumerId, Holes, QueueSeq, State, Stream};
+use crate::{ConsumerId, Holes, QueueSeq, State, StoredOptions, Stream};
 
 /// A page walks all subscriptions and cursors of its session. It has a message for every so many, to amortize that.
 const WALKED_PER_MESSAGE: usize = 16;
@@ -92,8 +92,12 @@ impl State {
             }
             ConsumerId::Stream(name) => {
                 let Stream { feed, head, tail, ref holes, .. } = *self.streams().get(name)?;
-                let span =
-                    Span { feed, sub: Sub { options: SubOptions::default(), id: 0 }, next: head, end: tail };
+                let span = Span {
+                    feed,
+                    sub: Sub { options: StoredOptions::default(), id: 0 },
+                    next: head,
+                    end: tail,
+                };
                 Some(Backlog {
                     holes: holes.clone(),
                     ..Backlog::of_spans(consumer, vec![span], feed, clock_ms)

@@ -191,7 +191,7 @@ impl Model {
                 let mut sub = sub(filter, qos.max(is_member.into()));
                 // A subscription at QoS 0 adds its identifier as of the read, not as of the publish.
                 (sub.id, sub.options.no_local) = (if qos == 0 { 0 } else { id }, no_local && !is_member);
-                sub.options = overlap.mark(sub.options);
+                sub.options.flags.set_overlap(overlap);
                 self.rig.subscribe(node, CLIENTS[client], incarnation, std::slice::from_ref(&sub));
                 self.subs[client].insert(filter, sub);
             }
@@ -259,7 +259,7 @@ impl Model {
             let wanted = all.iter().filter(|sub| !(sub.options.no_local && CLIENTS[client] == publisher));
             let mut copies = BTreeMap::<u32, (QoS, BTreeSet<u32>)>::new();
             for sub in wanted {
-                let (effective, ids) = copies.entry(Overlap::key(sub.options, sub.id)).or_default();
+                let (effective, ids) = copies.entry(sub.options.copy_key(sub.id)).or_default();
                 *effective = sub.options.qos.min(QOS[qos]).max(*effective);
                 ids.extend((sub.id != 0).then_some(sub.id));
             }

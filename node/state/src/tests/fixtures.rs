@@ -432,7 +432,7 @@ fn log_ins_are_read_as_they_were_first_written() {
 /// They came with feature level 8.
 #[test]
 fn subscriptions_by_the_server_are_read_as_they_were_first_written() {
-    let options = Maker::Operator.sign(sub("a", 1).options);
+    let options = StoredOptions::new(sub("a", 1).options.into(), Maker::Operator);
     let subscriptions = vec![Subscription { options, ..sub("a/#", 1) }];
     let text = |text: &str| text.parse().expect("a subscription");
     let groups = Arc::new([text("im/g/${group}"), text("\"a b\" qos=0 no_local retain_handling=2")]);
@@ -466,7 +466,7 @@ fn subscriptions_by_the_server_are_read_as_they_were_first_written() {
     let (_, state) = kept.last().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
-    assert_eq!(Maker::of(read.sessions().subscriptions("c")[0].options), Maker::Operator);
+    assert_eq!(read.sessions().subscriptions("c")[0].options.flags.maker(), Maker::Operator);
     assert_eq!(read.settings().user_group("42").map(|group| group.members.len()), Some(1));
     assert_eq!(read.cluster().groups_of("ann").len(), 1);
 }

@@ -414,7 +414,7 @@ pub(super) fn retained(topic: &str, payload: &str, qos: usize) -> Message {
 }
 
 pub(super) fn sub(filter: &str, qos: usize) -> Subscription {
-    let options = SubOptions { qos: QOS[qos], ..Default::default() };
+    let options = StoredOptions { qos: QOS[qos], ..Default::default() };
     Subscription { filter: filter.into(), options, id: 0 }
 }
 

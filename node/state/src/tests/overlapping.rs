@@ -4,8 +4,9 @@ use super::*;
 use crate::limits::ONLINE_MAX;
 
 fn with_id(id: u32, filter: &str, qos: usize) -> Subscription {
-    let sub = sub(filter, qos);
-    Subscription { id, options: Overlap::PerIdentifier.mark(sub.options), ..sub }
+    let mut sub = sub(filter, qos);
+    sub.options.flags.set_overlap(Overlap::PerIdentifier);
+    Subscription { id, ..sub }
 }
 
 fn connect(rig: &mut Rig, client: &str, subs: &[Subscription]) {

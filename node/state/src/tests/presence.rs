@@ -292,7 +292,7 @@ fn a_persistent_session_gets_it_at_the_qos_of_its_subscription() {
     rig.subscribe(3, "listener", listener, &[sub(filter, 0)]);
     assert_eq!((rig.deliveries("listener").len(), rig.handed_over().len()), (1, 1));
     let later = Subscription {
-        options: SubOptions { qos: QoS::AtLeastOnce, retain_handling: 2, ..SubOptions::default() },
+        options: SubOptions { qos: QoS::AtLeastOnce, retain_handling: 2, ..SubOptions::default() }.into(),
         ..sub(filter, 1)
     };
     rig.subscribe(3, "listener", listener, &[later]);

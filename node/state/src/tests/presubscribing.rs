@@ -3,7 +3,10 @@
 use super::*;
 
 fn subscribe(client: &str, subscriptions: &[Subscription], expiry_s: Option<u32>) -> Command {
-    let signed = |s: &Subscription| Subscription { options: Maker::Operator.sign(s.options), ..s.clone() };
+    let signed = |s: &Subscription| Subscription {
+        options: StoredOptions::new(s.options.into(), Maker::Operator),
+        ..s.clone()
+    };
     let subscriptions = subscriptions.iter().map(signed).collect();
     Command::SubscribeClient { client: client.into(), subscriptions, expiry_s }
 }
@@ -15,18 +18,6 @@ fn unsubscribe(client: &str, filters: &[&str]) -> Command {
 
 fn filters(rig: &Rig, client: &str) -> Vec<String> {
     rig.state.sessions().subscriptions(client).into_iter().map(|s| s.filter.into()).collect()
-}
-
-#[test]
-fn the_maker_is_beside_the_options() {
-    for maker in [Maker::Client, Maker::Connect, Maker::Group, Maker::Operator] {
-        for handling in 0..=2 {
-            let options = SubOptions { retain_handling: handling, no_local: true, ..SubOptions::default() };
-            let signed = maker.sign(Maker::Connect.sign(options));
-            assert_eq!((Maker::of(signed), retain_handling(signed)), (maker, handling));
-            assert_eq!(Maker::Client.sign(signed), options);
-        }
-    }
 }
 
 #[test]
@@ -65,7 +56,7 @@ fn the_owner_of_a_clean_session_is_told() {
         panic!("{:?}", rig.effects)
     };
     assert_eq!((&**client, *told, added.len(), remove.len()), ("c", incarnation, 1, 0));
-    assert_eq!(Maker::of(added[0].options), Maker::Operator);
+    assert_eq!(added[0].options.flags.maker(), Maker::Operator);
     assert_eq!(rig.run(2, unsubscribe("c", &["a"])), Outcome::Ok);
     assert!(
         matches!(&rig.effects[..], [Effect::Presubscribe { remove, .. }] if **remove == [Box::<str>::from("a")])
@@ -106,7 +97,7 @@ fn a_reconnect_changes_only_what_the_server_made() {
     let (inc, _) = rig.claim(1, persistent("c"));
     let made = |maker: Maker, filter: &str, qos| {
         let s = sub(filter, qos);
-        Subscription { options: maker.sign(s.options), ..s }
+        Subscription { options: StoredOptions::new(s.options.into(), maker), ..s }
     };
     let connect = |filter: &str, qos| made(Maker::Connect, filter, qos);
     let due = |rig: &Rig, wanted| rig.state.sessions().subscriptions_due("c", wanted, Maker::is_renewed);

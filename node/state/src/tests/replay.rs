@@ -68,7 +68,7 @@ fn subscription() -> impl Strategy<Value = Subscription> {
     (filter(), 0..3usize, any::<bool>(), any::<bool>(), 0..3u8, 0..3u32).prop_map(
         |(filter, qos, no_local, retain_as_published, retain_handling, id)| {
             let options = SubOptions { qos: QOS[qos], no_local, retain_as_published, retain_handling };
-            Subscription { filter, options, id }
+            Subscription { filter, options: options.into(), id }
         },
     )
 }

@@ -191,7 +191,7 @@ fn unsubscribing_ends_a_replay_and_subscribing_again_restarts_it() {
     // Nothing is sent again, and the pending replay continues.
     for retain_handling in [1, 2] {
         let mut again = sub("#", 1);
-        again.options.retain_handling = retain_handling;
+        again.options = SubOptions { retain_handling, ..again.options.into() }.into();
         c.subscribe(&mut rig, again);
     }
     c.take_all(&mut rig, 100);

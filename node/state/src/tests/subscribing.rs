@@ -111,7 +111,7 @@ fn retain_handling_decides_what_a_repeated_subscription_gets() {
         rig.publish(1, retained("a", "x", 1));
         let (inc, _) = rig.claim(1, persistent("c"));
         let mut s = sub("a", 1);
-        s.options.retain_handling = retain_handling;
+        s.options = SubOptions { retain_handling, ..s.options.into() }.into();
         rig.subscribe(1, "c", inc, &[s.clone()]);
         rig.subscribe(1, "c", inc, &[s]);
         assert_eq!(rig.deliveries("c").len(), queued, "retain handling {retain_handling}");

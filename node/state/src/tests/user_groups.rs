@@ -73,7 +73,7 @@ fn the_node_of_a_clean_session_is_told() {
     assert!(rig.effects.iter().any(told), "{:?}", rig.effects);
     let wanted = rig.state.cluster().group_subscriptions("ann", "web", "web", |_, _| {});
     assert_eq!(wanted.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["im"]);
-    assert_eq!(Maker::of(wanted[0].options), Maker::Group);
+    assert_eq!(wanted[0].options.flags.maker(), Maker::Group);
 }
 
 #[test]

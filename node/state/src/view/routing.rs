@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, QoS, SubOptions};
+use mqtt::{Message, QoS};
 use smallvec::SmallVec;
 
 use crate::backlog::feeds::Feeds;
@@ -11,7 +11,7 @@ use crate::routing::Routing;
 use crate::routing::index::Matches;
 use crate::routing::subscribers::{Hit, Sub, Subscribers, hits, per_session};
 use crate::sessions::Sessions;
-use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId};
+use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId, StoredOptions};
 
 /// Few enough that a publish moves them cheaply.
 pub type NodeIds = SmallVec<[NodeId; 4]>;
@@ -270,7 +270,7 @@ impl<'a> RoutingView<'a> {
         client: &str,
         topic: &str,
         share: Option<&str>,
-    ) -> SmallVec<[SubOptions; 4]> {
+    ) -> SmallVec<[StoredOptions; 4]> {
         if let Some(full) = share {
             let member = self.sessions.session(client).and_then(|session| session.subs().get(full));
             return member.map(|sub| sub.options).into_iter().collect();

@@ -16,7 +16,7 @@ use crate::cow::CowMap;
 use crate::limits::{
     GROUP_MEMBERS_MAX, GROUP_SUBSCRIPTIONS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, MEMBERSHIPS_MAX,
 };
-use crate::{Cluster, Maker, Subscription};
+use crate::{Cluster, Maker, StoredOptions, Subscription};
 
 /// A group of users as the cluster stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,7 +236,7 @@ impl Cluster {
             for template in groups.all.get(name).into_iter().flat_map(|group| group.subscriptions.iter()) {
                 match template.fill(&values) {
                     Ok(filter) => {
-                        let options = Maker::Group.sign(template.options);
+                        let options = StoredOptions::new(template.options, Maker::Group);
                         let subscription = Subscription { filter: filter.clone(), options, id: 0 };
                         found.entry(filter).or_insert(subscription);
                     }

@@ -5,3 +5,4 @@
 
 pub(super) mod commands;
 pub(super) mod snapshot;
+mod subscription;

@@ -8,7 +8,7 @@ mod offers;
 use std::sync::Arc;
 
 use arcstr::ArcStr;
-use mqtt::{QoS, SubOptions};
+use mqtt::QoS;
 use smallvec::SmallVec;
 
 use self::group::Group;
@@ -21,17 +21,20 @@ use crate::cluster::nodes::EpochId;
 use crate::cow::CowMap;
 use crate::limits::GROUP_IN_MEMORY;
 use crate::queues::{Entry, Queue, QueueContext, Queues};
-use crate::{Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, QueueAlias, Subscription};
+use crate::{
+    Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, StoredOptions, Subscription,
+    SubscriptionFlags,
+};
 
 pub use crate::sharing::*;
 
 /// The cursor of a shared subscription leaves QoS and RETAIN as they were published: the member's options apply later.
 const AS_PUBLISHED: Sub = Sub {
-    options: SubOptions {
+    options: StoredOptions {
         qos: QoS::ExactlyOnce,
         no_local: false,
         retain_as_published: true,
-        retain_handling: 0,
+        flags: SubscriptionFlags::EMPTY,
     },
     id: 0,
 };
@@ -313,12 +316,12 @@ impl SharedView<'_> {
         self.routing.index.group(filter)?.members().first().map(|member| member.client.clone())
     }
 
-    /// Up to `max` persistent members on `node` whose subscription is a [`QueueAlias`].
+    /// Up to `max` persistent members on `node` whose subscription is a [queue alias](SubscriptionFlags::is_queue_alias).
     pub fn aliased_members(self, filter: &str, node: NodeId, max: usize) -> Vec<(Arc<str>, Subscription)> {
         let members = self.routing.index.group(filter).map_or(&[][..], Group::members);
         let Some(epoch_id) = self.cluster.nodes.epoch_id_of(node) else { return Vec::new() };
         let aliased =
-            members.iter().filter(|m| m.owner == Some(epoch_id) && QueueAlias::is_set(m.sub.options));
+            members.iter().filter(|m| m.owner == Some(epoch_id) && m.sub.options.flags.is_queue_alias());
         aliased.take(max).map(|member| (member.client.clone(), member.sub.with_filter(filter))).collect()
     }
 
