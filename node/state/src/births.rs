@@ -6,10 +6,9 @@ use std::sync::Arc;
 use mqtt::sparkplug::{MetricTable, Topic};
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
+use crate::Incarnation;
 use crate::cow::CowMap;
 use crate::cow_set::CowSet;
-use crate::{Effect, Incarnation, Outcome, State, Unchanged};
 
 /// Distinct tables per birth topic.
 pub(crate) const GENERATIONS_MAX: usize = 32;
@@ -219,6 +218,68 @@ impl BirthRegistry {
     pub(crate) fn restore(&mut self, key: Arc<str>, history: History) {
         self.tables.get_or_insert_default().insert(key, history);
     }
+
+    /// Records a batch, and returns the new revision. `next_offset` is that of the message store.
+    pub(crate) fn record(
+        &mut self,
+        batch: &BirthBatch,
+        state_budget_bytes: u64,
+        next_offset: u64,
+        is_connected: impl Fn(&str) -> bool,
+    ) -> u64 {
+        let (owner, publisher): (Arc<str>, _) = match &batch.origin {
+            BirthOrigin::Local { owner, publisher } => (owner.clone(), publisher.as_ref()),
+            BirthOrigin::Remote { flow, .. } => (remote_owner(flow).into(), None),
+        };
+        let capacity = (state_budget_bytes / STATE_SHARE).min(CAPACITY_MAX_BYTES);
+        let mut evictions = EVICTIONS_PER_COMMAND;
+        for Birth { topic, table, preceded_by } in &batch.births {
+            self.revision += 1;
+            let key: Arc<str> = match &batch.origin {
+                BirthOrigin::Local { .. } => Arc::from(&**topic),
+                BirthOrigin::Remote { flow, source } => remote_key(flow, *source, topic).into(),
+            };
+            let (table, publisher) = match self.newer_history(&key, publisher, &is_connected) {
+                None => (table.clone(), publisher.cloned()),
+                Some(newer) if newer.generations.last().is_some_and(|last| last.table == *table) => continue,
+                // Data of both connections may follow, so neither table is safe.
+                Some(newer) => (None, newer.publisher.clone()),
+            };
+            let mark = Mark { revision: self.revision, next_offset };
+            let new = Generation { first: mark, last: mark, table, preceded_by: preceded_by[..].into() };
+            let tables = self.tables.get_or_insert_default();
+            tables.record(key, &owner, publisher, new, capacity, &mut evictions);
+        }
+        self.revision
+    }
+
+    /// The history of `key`, if a birth from `publisher` is stale: a newer connection has published one, and its client
+    /// is still connected. A node that was cut off can commit a birth long after the edge node has moved.
+    fn newer_history(
+        &self,
+        key: &str,
+        publisher: Option<&Connection>,
+        is_connected: impl Fn(&str) -> bool,
+    ) -> Option<&History> {
+        let (_, incarnation) = publisher?;
+        let history = self.history(key)?;
+        let (client, newest) = history.publisher.as_ref()?;
+        (newest > incarnation && is_connected(client)).then_some(history)
+    }
+
+    /// Drops all births, and keeps the revision.
+    pub(crate) fn clear(&mut self) {
+        self.tables = None;
+    }
+
+    /// Drops the births that a flow has read from remote brokers.
+    pub(crate) fn remove_remote(&mut self, flow: &str) {
+        let Some(tables) = &mut self.tables else { return };
+        let owner = remote_owner(flow);
+        while let Some((.., key)) = tables.next_to_evict(&owner).cloned() {
+            tables.remove(&key);
+        }
+    }
 }
 
 impl Tables {
@@ -301,78 +362,5 @@ impl Tables {
             }
         }
         self.insert(key, history);
-    }
-}
-
-impl State {
-    pub fn births(&self) -> &BirthRegistry {
-        &self.cluster.births
-    }
-
-    /// Whether nodes have to propose the births that their clients publish.
-    #[inline]
-    pub fn tracks_births(&self) -> bool {
-        self.cluster.settings.flows.any_decodes_sparkplug() && self.cluster.has_birth_registry()
-    }
-
-    fn decodes_sparkplug(&self, flow: &str) -> bool {
-        self.cluster.settings.flow(flow).is_some_and(|flow| flow.decodes_sparkplug())
-    }
-
-    /// `Command::Births`.
-    pub(crate) fn record_births(&mut self, batch: &BirthBatch, cx: &mut Context) -> Outcome {
-        let (owner, publisher): (Arc<str>, _) = match &batch.origin {
-            BirthOrigin::Local { owner, publisher } if self.tracks_births() => {
-                (owner.clone(), publisher.as_ref())
-            }
-            BirthOrigin::Remote { flow, .. } if self.decodes_sparkplug(flow) => {
-                (remote_owner(flow).into(), None)
-            }
-            _ => return Outcome::Unchanged(Unchanged::NotFound),
-        };
-        let capacity = (self.cluster.smallest_state_budget() / STATE_SHARE).min(CAPACITY_MAX_BYTES);
-        let (next_offset, mut evictions) = (self.queues.feeds.counters.next_offset, EVICTIONS_PER_COMMAND);
-        for Birth { topic, table, preceded_by } in &batch.births {
-            self.cluster.births.revision += 1;
-            let key: Arc<str> = match &batch.origin {
-                BirthOrigin::Local { .. } => Arc::from(&**topic),
-                BirthOrigin::Remote { flow, source } => remote_key(flow, *source, topic).into(),
-            };
-            let (table, publisher) = match self.newer_history(&key, publisher) {
-                None => (table.clone(), publisher.cloned()),
-                Some(newer) if newer.generations.last().is_some_and(|last| last.table == *table) => continue,
-                // Data of both connections may follow, so neither table is safe.
-                Some(newer) => (None, newer.publisher.clone()),
-            };
-            let mark = Mark { revision: self.cluster.births.revision, next_offset };
-            let new = Generation { first: mark, last: mark, table, preceded_by: preceded_by[..].into() };
-            let tables = self.cluster.births.tables.get_or_insert_default();
-            tables.record(key, &owner, publisher, new, capacity, &mut evictions);
-        }
-        let revision = self.cluster.births.revision;
-        cx.effects.push(Effect::Births { revision });
-        Outcome::Counted(revision)
-    }
-
-    /// The history of `key`, if a birth from `publisher` is stale: a newer connection has published one, and its client
-    /// is still connected. A node that was cut off can commit a birth long after the edge node has moved.
-    fn newer_history(&self, key: &str, publisher: Option<&Connection>) -> Option<&History> {
-        let (history, (_, incarnation)) = (self.cluster.births.history(key)?, publisher?);
-        let (client, newest) = history.publisher.as_ref()?;
-        (newest > incarnation && self.sessions().owner(client).is_some()).then_some(history)
-    }
-
-    /// Drops the births that are no longer kept up to date, after a flow was changed or removed.
-    pub(crate) fn forget_births(&mut self, flow: &str) {
-        if !self.tracks_births() {
-            self.cluster.births.tables = None;
-        } else if !self.decodes_sparkplug(flow)
-            && let Some(tables) = &mut self.cluster.births.tables
-        {
-            let owner = remote_owner(flow);
-            while let Some((.., key)) = tables.next_to_evict(&owner).cloned() {
-                tables.remove(&key);
-            }
-        }
     }
 }

@@ -1,21 +1,54 @@
 //! The replicated state and its commands. Pure and deterministic: the same commands in the same order give
 //! the same state on every node. `DESIGN.md` has the decisions.
 //!
+//! The modules form layers. Each uses only those that are listed below it, and `tests/layers.rs` enforces this map.
+//!
 //! ```text
-//! machine     `State`: accepts packs, and dispatches each command (`command`) to the parts:
-//! ├ cluster   nodes and epochs, clock, feature level, drains, settings
-//! ├ routing   topic index, routes, publish, retained messages, shared subscriptions
-//! ├ sessions  claims, persistent sessions, their subscriptions, wills, presence
-//! ├ queues    the queues of sessions and of shared subscriptions, and their payloads
-//! ├ backlog   feeds and cursors: the part of the queues that is in the message store
-//! ├ streams   named feeds with retention;  work_queues: named feeds of jobs, and their dead letters
-//! └ delayed   delayed messages and their quotas
-//! quotas      what tenants and users consume;  resource: the table of what quotas limit
-//! sweep       what is due for the leader to sweep
-//! listing     listings for operators, almost without a lock;  holdings: totals;  memory: bytes
-//! compact     fields without spare capacity, which sessions are made of
-//! format      encodings of commands, and those of older releases;  release: the feature level of each
-//! snapshot    encoding of the state;  cow, cow_set: how it is frozen;  restore: a backup as a new cluster's first state
+//! The whole state
+//!   listing       listings for operators, almost without a lock
+//!   snapshot      freezes, writes and loads a state
+//!   machine       `State`: dispatches commands, answers queries, and restores a backup
+//! Logic that spans parts
+//!   apply         the command handlers, and the admission of publishes
+//!   survey        walks frozen backlogs and reads the store: paging, eviction, the disk budget
+//!   view          read-only queries: matching, retained replay, usage, what is due
+//! Commands and encodings
+//!   format        encodings of commands and snapshots, current and historical
+//!   command       `Command` and `Pack`
+//! Parts
+//!   sessions      claims, persistent sessions, their subscriptions, wills, presence
+//!   routing       topic index, routes, shared subscriptions, deduplication
+//!   delayed       delayed messages and their quotas
+//!   work_queues   named feeds of jobs, and their dead letters
+//!   streams       named feeds with retention
+//!   queues        the queues of sessions and of shared subscriptions, and their payloads
+//!   backlog       feeds and cursors: the part of the queues that is in the message store
+//! What a command runs with
+//!   context       its log position, its origin's configuration, and its effects so far
+//!   effect        work outside the state that follows from it
+//! Parts that effects refer to
+//!   retained      retained messages and replay positions
+//!   cluster       nodes and epochs, clock, feature level, drains, settings
+//!   births        Sparkplug births
+//! Plain types
+//!   outcome       what the proposer of a command learns
+//!   refusal       why a publish is refused
+//!   quotas        whose quota it is, and the reports of usage
+//!   resource      what quotas limit
+//!   dropped       why messages are discarded
+//!   jobs          job ids and leases
+//!   subscription  stored subscriptions and their flags
+//!   sharing       strategies of shared subscriptions
+//!   syntax        reserved prefixes, and the names and filters of streams and work queues
+//!   limits        bounds that all nodes agree on
+//!   record        records of the message store
+//!   memory        memory estimates
+//!   holding       an inventory entry
+//!   release       the feature level of each release
+//! Containers
+//!   cow_set       an ordered set that can be frozen
+//!   cow           a map that can be frozen
+//!   compact       fields without spare capacity
 //! ```
 
 // Unit tests run in real time and order their own tasks.
@@ -32,13 +65,18 @@ mod cow;
 mod cow_set;
 mod delayed;
 mod dropped;
+mod effect;
 mod format;
+mod holding;
+mod jobs;
 pub mod limits;
 mod listing;
 mod machine;
 mod memory;
+mod outcome;
 mod queues;
 mod quotas;
+mod record;
 mod refusal;
 pub mod release;
 mod resource;
@@ -56,17 +94,16 @@ mod tests;
 mod view;
 mod work_queues;
 
+pub use apply::seen::Seen;
 pub use backlog::tag::{ReaderDelivery, ReaderTag, reader_topic};
-pub use backlog::{
-    Address, Advance, Annotation, BY_TOPIC, Body, DateReport, Discard, FeedId, Filled, Gap, Holes, Offset,
-    Pressure, Record, RecordSource, Size, Target, Tombstone,
-};
+pub use backlog::{Advance, DateReport, Discard, Filled, Gap, Holes, Tombstone};
 pub use births::{Birth, BirthBatch, BirthLookup, BirthOrigin, BirthPosition, BirthRegistry};
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
 pub use cluster::drain::Drain;
-pub use cluster::nodes::NodeStatus;
+pub use cluster::nodes::{NodeInfo, NodeStatus};
 pub use cluster::over_share::OverShare;
+pub use cluster::pressure::Pressure;
 pub use cluster::rebalance::distribution::{Distribution, NodeShare};
 pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions, ShedOrder};
 pub use cluster::settings::flows::Flow;
@@ -75,61 +112,68 @@ pub use cluster::settings::scoped::GroupChange;
 pub use cluster::settings::tenants::TenantConfig;
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::users::UserBatch;
-pub use cluster::settings::{ApiKey, Ban, Change, Settings, Unchanged};
+pub use cluster::settings::{ApiKey, Ban, Change, Settings};
 pub use cluster::state_budget::StateBudget;
-pub use command::*;
-pub use delayed::usage::DelayedLimit;
-pub use delayed::{Delayed, DelayedChange, DelayedId, DelayedMessages, OwnRule, Sender};
+pub use command::{At, Command, Pack, Publish};
+pub use delayed::{Delayed, DelayedChange, DelayedMessages, OwnRule, Sender};
 pub use dropped::{ConsumerId, DropReason, Dropped};
+pub use effect::{AtQos0, Effect};
 pub use format::commands::Unsupported;
 pub use format::pack::PackError;
-pub use listing::{Listed, SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
-pub use machine::holdings::{Counts, Holding};
-pub use machine::sweep::{Due, SweepCursor};
-pub use machine::{Seen, State};
+pub use holding::Holding;
+pub use jobs::ids::IdRanges;
+pub use jobs::{Assignment, JobId, Lease};
+pub use limits::DelayedLimit;
+pub use listing::{SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
+pub use machine::State;
+pub use machine::holdings::Counts;
 pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
-pub use queues::{DeliveryPage, Loaded, Pending, QueueMemory};
-pub use quotas::rates::PublishRates;
-pub use quotas::{QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
+pub use outcome::{Added, Conflict, Outcome, Unchanged};
+pub use queues::{DeliveryPage, DeliveryStep, Loaded, Pending, QueueMemory, QueuedDelivery};
+pub use quotas::{PublishRates, QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
+pub use record::{
+    Address, Annotation, BY_TOPIC, Body, Failure, FailureReason, FeedId, FeedRange, Offset, Record,
+    RecordSource, Size, Target,
+};
 pub use refusal::{Refusal, RefusalCause};
 pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
 pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
-pub use retained::replay::{Replay, Replayed, Replays, Resumed, RetainedView};
+pub use retained::replay::{Replay, Replayed, Replays, Resumed};
 pub use routing::dedup::{DedupTotals, message_id};
 pub use routing::quota::FilterQuota;
 pub use routing::shared;
+pub use sessions::claim::{Claim, Claimant, ConflictPolicy, Departure, Gone, Release};
+pub use sessions::listed::Listed;
 pub use sessions::logins::{ClientOfUser, Login};
-pub use sessions::presence::{CONSUMER_PREFIX, PRESENCE};
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
 pub use snapshot::{Contents, Frozen};
 pub use streams::erasure::{Erase, Erasures, Swept};
 pub use streams::places::{Place, Places, ReadSpan, Seek, StreamPage};
 pub use streams::{Stream, StreamCommand, StreamConfig, StreamOptions, Streams};
-pub use subscription::{Maker, Overlap, StoredOptions, SubscriptionFlags};
+pub use subscription::{Maker, Overlap, StoredOptions, Subscription, SubscriptionFlags};
 pub use survey::measure::FrozenUsage;
 pub use survey::{
-    Backlog, Cut, DiskBudget, Enforcement, Evictor, FeedRange, FrozenBacklogs, HeadOffsets, Needed,
-    QueueListing, Survey, bisect_readable,
+    Backlog, Cut, DiskBudget, Enforcement, Evictor, FrozenBacklogs, HeadOffsets, Needed, QueueListing,
+    Survey, bisect_readable,
 };
 pub use syntax::{
-    End, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, Start, StreamFilter, SyntaxError, WORKER_PREFIX,
-    check_name, check_tenant_filters, duration_ms, is_of_stream, is_source, local_to_sink, split_sink,
-    worker_queue,
+    CONSUMER_PREFIX, End, PRESENCE, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, Start, StreamFilter,
+    SyntaxError, WORKER_PREFIX, check_name, check_tenant_filters, duration_ms, is_of_stream, is_source,
+    local_to_sink, split_sink, worker_queue,
 };
+pub use view::retained::RetainedView;
 pub use view::routing::{
     NodeIds, OfflineRecipient, Online, PublishMatch, ReachedSession, Recipients, RoutingView, SharedMatch,
 };
-pub use work_queues::dead::{DeadLetters, Failure, FailureReason};
+pub use view::sweep::{Due, SweepCursor};
+pub use work_queues::dead::DeadLetters;
 pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
-pub use work_queues::ids::IdRanges;
 pub use work_queues::keys::OrderKey;
 pub use work_queues::queue::{JobState, JobStatus, JobTotals, WorkQueue};
-pub use work_queues::{
-    Assignment, JobId, JobResult, Lease, QueueOptions, Report, WorkCommand, WorkQueueConfig, WorkQueues,
-};
+pub use work_queues::{JobResult, QueueOptions, Report, WorkCommand, WorkQueueConfig, WorkQueues};
 
 /// A node's identity: 64 random bits written to its disk at its first start.
 pub type NodeId = u64;
@@ -141,3 +185,5 @@ pub type LogIndex = u64;
 pub type Incarnation = u64;
 /// Position in a persistent session's queue of deliveries at QoS 1 and 2.
 pub type QueueSeq = u64;
+/// Names a delayed message. One that came later has a higher id.
+pub type DelayedId = u64;

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use util::settings::word_setting;
 
 use crate::Size;
-pub use crate::delayed::usage::{DelayedLimits, DelayedQuota};
 
 /// What a node's clients may store in the cluster. `NodeUp` carries it, so that every node judges a command
 /// by the limits of the node it comes from.
@@ -19,6 +18,59 @@ pub struct NodeLimits {
     pub retained_bytes: u64,
     /// The queue of one persistent session.
     pub queue: QueueLimits,
+}
+
+/// Bounds of the delayed messages of the whole cluster. Each command that adds one has those of its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelayedLimits {
+    pub messages: u32,
+    /// Topics, payloads, properties and the names of publishers.
+    pub bytes: u64,
+}
+
+impl Default for DelayedLimits {
+    fn default() -> Self {
+        Self { messages: 1_000_000, bytes: 256 << 20 }
+    }
+}
+
+/// The shares of the delayed messages that clients may use. Operators and flows have no quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelayedQuota {
+    /// For each user, and for each client id of anonymous clients.
+    pub per_user: DelayedLimits,
+    /// For all anonymous clients together, since they can choose any number of client ids.
+    pub anonymous: DelayedLimits,
+}
+
+impl DelayedQuota {
+    /// The quotas in a store of size `total`. A user's default, for each limit that is `None`, is half of the store.
+    /// Anonymous clients share three quarters of it, or a user's quota if that is larger.
+    pub fn new(total: DelayedLimits, messages_per_user: Option<u32>, bytes_per_user: Option<u64>) -> Self {
+        let per_user = DelayedLimits {
+            messages: messages_per_user.unwrap_or(total.messages.div_ceil(2)),
+            bytes: bytes_per_user.unwrap_or(total.bytes.div_ceil(2)),
+        };
+        let anonymous = DelayedLimits {
+            messages: per_user.messages.max(total.messages - total.messages / 4),
+            bytes: per_user.bytes.max(total.bytes - total.bytes / 4),
+        };
+        Self { per_user, anonymous }
+    }
+}
+
+/// The limit that one more delayed message would exceed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DelayedLimit {
+    #[error("the delayed message store is full: see limits.max_delayed_messages and max_delayed_bytes")]
+    Store,
+    #[error(
+        "delayed message quota exceeded: see limits.max_delayed_messages_per_user and \
+         max_delayed_bytes_per_user"
+    )]
+    User,
+    #[error("the shared delayed message quota for anonymous clients is exceeded")]
+    Anonymous,
 }
 
 /// What a node's configuration allows of delayed messages.

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::ops::{Bound, Deref, RangeInclusive};
+use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -11,10 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::backlog::feeds::Feeds;
 use crate::cow::{CowMap, FrozenShard, shard_of};
 use crate::limits::LISTING_VISITS_MAX;
-use crate::queues::Queue;
 use crate::sessions::Claimed;
-use crate::sessions::session::Session;
-use crate::{ClientInfo, Epoch, Incarnation, NodeId, State, Subscription};
+use crate::sessions::listed::Listed;
+use crate::{Epoch, NodeId, State};
 
 /// The sort key of ids and filters in all listings.
 pub fn rank(key: &str) -> (usize, &str) {
@@ -124,63 +123,9 @@ fn walk<V: Clone, C>(
 /// The epochs that are up, by their ids, and the feeds.
 type ListingContext = (Vec<Option<(NodeId, Epoch)>>, Feeds);
 
-/// A client id in a listing.
-#[derive(Clone, Copy, Debug)]
-pub struct Listed<'a> {
-    pub client: &'a Arc<str>,
-    /// Where it is connected, if it is.
-    pub owner: Option<(NodeId, Epoch)>,
-    claimed: &'a Claimed,
-    feeds: &'a Feeds,
-}
-
-impl<'a> Listed<'a> {
-    pub(crate) fn new(
-        client: &'a Arc<str>,
-        claimed: &'a Claimed,
-        owner: Option<(NodeId, Epoch)>,
-        feeds: &'a Feeds,
-    ) -> Self {
-        Self { client, owner, claimed, feeds }
-    }
-
-    fn of((ups, feeds): &'a ListingContext, client: &'a Arc<str>, claimed: &'a Claimed) -> Self {
-        let owner = claimed.owner().and_then(|epoch_id| ups.get(epoch_id as usize).copied().flatten());
-        Self::new(client, claimed, owner, feeds)
-    }
-
-    pub fn is_persistent(&self) -> bool {
-        self.claimed.session().is_some()
-    }
-
-    pub fn incarnation(&self) -> Incarnation {
-        self.claimed.incarnation()
-    }
-
-    pub fn info(&self) -> ClientInfo {
-        let session = self.claimed.session();
-        let queue = session.map(|s| &s.queue);
-        let total = queue.map(|queue| queue.total(self.feeds)).unwrap_or_default();
-        ClientInfo {
-            client: Arc::clone(self.client),
-            incarnation: self.incarnation(),
-            owner: self.owner,
-            persistent: session.is_some(),
-            expiry_s: session.map_or(0, Session::expiry_s),
-            expires_at_ms: session.and_then(Session::expires_at_ms),
-            subscriptions: session.map_or(0, |s| s.subs().len()),
-            queued: total.messages as usize,
-            queued_bytes: total.bytes as usize,
-            dropped: queue.map_or(0, Queue::dropped),
-        }
-    }
-
-    /// The subscriptions of a persistent session after this filter, sorted by filter.
-    pub fn subscriptions(&self, after: &str) -> impl Iterator<Item = Subscription> + use<'a> {
-        let behind = (Bound::Excluded(after), Bound::Unbounded);
-        let subs = self.claimed.session().map(|session| session.subs().range(behind));
-        subs.into_iter().flatten().map(|(filter, sub)| sub.with_filter(filter))
-    }
+fn listed<'a>((ups, feeds): &'a ListingContext, client: &'a Arc<str>, claimed: &'a Claimed) -> Listed<'a> {
+    let owner = claimed.owner().and_then(|epoch_id| ups.get(epoch_id as usize).copied().flatten());
+    Listed::new(client, claimed, owner, feeds)
 }
 
 /// Visits client ids, see [`LISTING_VISITS_MAX`]. `state` locks the state; it is called once per shard.
@@ -197,8 +142,8 @@ pub fn walk_clients<S: Deref<Target = State>>(
     walk(
         span,
         freeze,
-        |context, client, claimed| wanted(&Listed::of(context, client, claimed)),
-        |context, client, claimed| visit(&Listed::of(context, client, claimed)),
+        |context, client, claimed| wanted(&listed(context, client, claimed)),
+        |context, client, claimed| visit(&listed(context, client, claimed)),
     )
 }
 

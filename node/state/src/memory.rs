@@ -2,13 +2,10 @@
 //!
 //! The parts count their bytes as they change. The counts are derived: no snapshot has them, and `apply` never reads them.
 
-use accounting::Owner;
 use mqtt::Publication;
 use mqtt::topic::{has_wildcard, parse_share};
 use util::heap;
 use util::linear::LinearMap;
-
-use crate::State;
 
 /// A cursor of a consumer that follows a feed.
 pub(crate) const CURSOR_BYTES: usize = 34;
@@ -33,34 +30,6 @@ pub struct StateMemory {
     pub on_disconnect: usize,
     /// Old versions of large sessions, which a snapshot in progress still holds.
     pub superseded: usize,
-}
-
-impl State {
-    /// Takes constant time.
-    pub fn memory(&self) -> StateMemory {
-        // No `..`: a new part does not compile until it is counted here, or explained.
-        let Self { cluster, routing, sessions, queues, delayed, seen: _, unloaded: _ } = self;
-        StateMemory {
-            sessions: sessions.heap_bytes()
-                + routing.heap_bytes()
-                + queues.feeds.heap_bytes()
-                + cluster.births.heap_bytes()
-                + cluster.settings.heap_bytes(),
-            retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
-            on_disconnect: sessions.on_disconnect_bytes(),
-            superseded: sessions.superseded.bytes(),
-        }
-    }
-
-    /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages.
-    pub fn charged_bytes(&self, owner: &Owner) -> usize {
-        let of_sessions = match owner {
-            Owner::User(user) => self.sessions().charged_bytes(Some(&**user), ""),
-            Owner::Client(client) => self.sessions().charged_bytes(None, client),
-            _ => 0,
-        };
-        of_sessions + self.routing.retained.charged_bytes(owner) + self.delayed.charged_bytes(owner)
-    }
 }
 
 /// The most that a subscription of a persistent session takes. It takes less if it shares its filter, or a prefix.

@@ -310,6 +310,12 @@ fn reader_options(options: &str) -> Result<(Option<Start>, End), SyntaxError> {
     Ok((start.or(end.is_set().then_some(Start::Earliest)), end))
 }
 
+/// Client ids of sessions that nodes read themselves. No client can have them, and nobody is told of them.
+pub const CONSUMER_PREFIX: &str = "$flow/";
+
+/// What all topics of presence begin with.
+pub const PRESENCE: &str = "$presence/";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@
 //! and for that of a group while the user is a member.
 //! Seen to fail when `send_logged` (broker/publish/) acknowledges a publish before it is committed: seeds 1 and 8.
 //! Also when a flow's messages leave the queue as soon as they are read (broker/deliver/consumer.rs): seeds 9 and 12; and when
-//! `follow_groups_of` (state/sessions/presubscribe.rs) adds no subscription: seed 5.
+//! `follow_groups_of` (state/apply/presubscribe.rs) adds no subscription: seed 5.
 
 use std::collections::{BTreeMap, BTreeSet};
 

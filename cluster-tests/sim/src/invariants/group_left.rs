@@ -3,7 +3,7 @@
 //! A message that is sent after the operator's change was confirmed does not reach the user's persistent session.
 //! [`delivered`](super::delivered) and [`subacked`](super::subacked) check that members do get the messages, and
 //! [`routes_equal`](super::routes_equal) that a clean session loses the subscription.
-//! Seen to fail when `follow_groups_of` (state/sessions/presubscribe.rs) removes no subscription: seed 5.
+//! Seen to fail when `follow_groups_of` (state/apply/presubscribe.rs) removes no subscription: seed 5.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! A persistent subscriber gets `connected` and `disconnected` in turn, for every connection that had a CONNACK. A clean
 //! subscriber gets the current state, of the client or of its user, and never gets an older incarnation after a
 //! newer one. When all is quiet, the last message of both names the connection that is open, or none.
-//! Seen to fail when `settle` (state/sessions/ownership.rs) does not report the clients of a dead node: seeds 5, 9 and 19.
+//! Seen to fail when `settle` (state/apply/ownership.rs) does not report the clients of a dead node: seeds 5, 9 and 19.
 
 use std::collections::BTreeSet;
 

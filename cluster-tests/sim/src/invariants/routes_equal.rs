@@ -2,7 +2,7 @@
 //!
 //! A missing route loses messages; a route left behind by a closed connection or a dead node causes useless forwards
 //! for ever.
-//! Seen to fail when `Command::RouteRemove` is ignored (state/machine.rs): seeds 4 and 6; when `sweep_routes`
+//! Seen to fail when `Command::RouteRemove` is ignored (state/machine/mod.rs): seeds 4 and 6; when `sweep_routes`
 //! (state/routing/mod.rs) does nothing: seeds 1, 2 and 3.
 
 use std::collections::{BTreeMap, BTreeSet};

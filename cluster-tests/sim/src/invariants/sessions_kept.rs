@@ -4,7 +4,7 @@
 //! session present. It would not be if a claim was granted before it is committed, or if a takeover started a new
 //! session, or if the claim of an earlier clean connection reached the log late. [`expired`](super::expired) covers
 //! sessions that expire.
-//! Seen to fail when `settle` (state/sessions/ownership.rs) ends the sessions of a node that is down: seeds 1, 2 and 3; when
+//! Seen to fail when `settle` (state/apply/ownership.rs) ends the sessions of a node that is down: seeds 1, 2 and 3; when
 //! clean sessions got their CONNACK before their claim was committed: seeds 5, 11 and 18.
 
 use std::collections::{BTreeMap, BTreeSet};

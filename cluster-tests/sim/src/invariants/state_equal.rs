@@ -4,7 +4,7 @@
 //! any moment. Once nothing happens any more, they also agree on owners, subscriptions, queues, epochs, retained messages,
 //! streams, the places of their readers, and work queues. They would drift apart if
 //! `apply` depended on anything but the log (a local clock, the order of a hash map), or if a snapshot was incomplete.
-//! Seen to fail when `Command::Tick` adds a random millisecond on each node (state/machine.rs): seeds 1 and 2.
+//! Seen to fail when `Command::Tick` adds a random millisecond on each node (state/machine/mod.rs): seeds 1 and 2.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //! DISCONNECT that the cluster has processed, or before its delay has passed. Excluded are connections whose node died:
 //! the cluster may have ended them before the client noticed. So are connections whose client had given up a CONNECT
 //! before: a node that was stopped reads that one later and takes the session over.
-//! Seen to fail when `release` (state/sessions/ownership.rs) ignores `WillFate::Discard`: seeds 2, 3 and 5; when a will is due
+//! Seen to fail when `release` (state/apply/ownership.rs) ignores `WillFate::Discard`: seeds 2, 3 and 5; when a will is due
 //! as soon as its session loses its owner, whatever its delay (`disown` in state/sessions/session.rs): seeds 2 and 3; when
 //! `settle` drops the claims of a clean session without publishing the will: seeds 3 and 6; when `expire` publishes a
 //! will and keeps it: seeds 2 and 3.

@@ -80,11 +80,11 @@ impl BacklogHandler<'_> {
         self.session_advanced(client);
     }
 
-    pub(crate) fn group_advanced(&mut self, full: &Arc<str>) {
+    pub(super) fn group_advanced(&mut self, full: &Arc<str>) {
         Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx).refilled(full);
     }
 
-    pub(crate) fn session_advanced(&mut self, client: &Arc<str>) {
+    pub(super) fn session_advanced(&mut self, client: &Arc<str>) {
         self.sessions.update_parking(client, &mut self.routing.index);
         let Self { cluster, routing, sessions, queues, cx } = self;
         if sessions.session(client).is_some_and(|session| session.owner().is_some()) {

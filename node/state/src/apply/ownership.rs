@@ -46,7 +46,7 @@ impl ClaimHandler<'_> {
         let user = self.presence().user_of(&claim.client);
         let outcome = self.take_over(claim, None);
         self.sessions.forget_login(&claim.client);
-        self.routing.follow_login(&claim.client, self.sessions);
+        self.sessions.transfer_quota(&claim.client, &mut self.routing.quota);
         self.tell_users(user);
         outcome
     }
@@ -89,7 +89,7 @@ impl ClaimHandler<'_> {
         }
         let outcome = self.take_over(claim, Some(Conflict::ClientId));
         self.sessions.set_login(&claim.client, login);
-        self.routing.follow_login(&claim.client, self.sessions);
+        self.sessions.transfer_quota(&claim.client, &mut self.routing.quota);
         if let Some(message) = self.presence().connected(&claim.client, login, self.cx.epoch_id) {
             self.publisher().publish(&message);
         }
@@ -368,7 +368,7 @@ impl ClaimHandler<'_> {
         Presence { cluster: self.cluster, routing: self.routing, sessions: self.sessions }
     }
 
-    pub(crate) fn publisher(&mut self) -> PublishHandler<'_> {
+    pub(super) fn publisher(&mut self) -> PublishHandler<'_> {
         let Self { cluster, routing, sessions, queues, cx, .. } = self;
         PublishHandler { cluster, routing, sessions, queues, cx }
     }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::subscribe::SubscriptionHandler;
-use crate::backlog::BY_TOPIC;
 use crate::backlog::tag::ReaderTag;
 use crate::context::Context;
 use crate::limits::STREAMS_MAX;
 use crate::queues::{QueueContext, Queues};
+use crate::record::BY_TOPIC;
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
 use crate::sessions::Sessions;

@@ -13,13 +13,13 @@ use crate::limits::REPLAY_VISITS_MAX;
 use crate::queues::{QueueContext, Queues};
 use crate::retained::replay::Scope;
 use crate::routing::Routing;
-use crate::routing::subscribers::Sub;
 use crate::sessions::Sessions;
 use crate::sessions::presence::Presence;
 use crate::sessions::session::Session;
+use crate::subscription::Sub;
 use crate::{
-    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Start,
-    StreamFilter, Subscription, is_source,
+    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Replayed,
+    Start, StreamFilter, Subscription, is_source,
 };
 
 /// Cursors that a session may have however low its limit of subscriptions is.
@@ -62,7 +62,7 @@ impl SubscriptionHandler<'_> {
     ) -> Vec<Added> {
         let client = &**key;
         self.backlog().follow_if_offline(client);
-        let charged_to = crate::routing::quota_owner(key, self.sessions);
+        let charged_to = self.sessions.quota_owner(key);
         let has_quota = self.cluster.has_filter_quota();
         let moves: Vec<bool> = subscriptions.iter().map(|s| self.moves_reader(client, &s.filter)).collect();
         let most = self.cx.limits.subscriptions_per_client as usize;
@@ -199,7 +199,7 @@ impl SubscriptionHandler<'_> {
         let Some(session) = sessions.session_mut(client) else { return };
         let unqueued = if sub.is_durable() {
             let mut qcx = QueueContext::new(cluster, queues, cx);
-            session.queue_present(sub.replayed(present), queues, &mut qcx);
+            session.queue_present(Replayed::new(sub, present), queues, &mut qcx);
             qcx.report(|| ConsumerId::Session(Arc::clone(client)), &mut cx.effects);
             None
         } else {

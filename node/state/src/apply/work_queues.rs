@@ -6,13 +6,14 @@ use mqtt::Message;
 
 use crate::backlog::feeds::Feeds;
 use crate::context::Context;
+use crate::jobs::JobId;
 use crate::limits::WORK_QUEUES_MAX;
+use crate::record::Failure;
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
-use crate::work_queues::dead::Failure;
 use crate::work_queues::flows::flow_of_queue;
 use crate::work_queues::queue::WorkQueue;
-use crate::work_queues::{JobId, QueueOptions, Report, WorkCommand, WorkQueueConfig};
+use crate::work_queues::{QueueOptions, Report, WorkCommand, WorkQueueConfig};
 use crate::{Cluster, ConsumerId, DropReason, Dropped, Effect, FeedId, Outcome, Unchanged};
 
 pub(crate) struct WorkHandler<'a> {

@@ -6,10 +6,11 @@ use arcstr::ArcStr;
 use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
+use super::Gap;
 use super::feeds::Feeds;
-use super::{FeedId, Gap, Size};
 use crate::compact::{exact, insert_at, remove_at};
-use crate::routing::subscribers::Sub;
+use crate::record::{FeedId, Size};
+use crate::subscription::Sub;
 
 /// What a consumer has yet to get of one subscription. A change of the subscription closes its cursor and opens
 /// another, so every message is delivered with the options that were in force when it was published.

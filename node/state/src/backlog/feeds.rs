@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use util::heap;
 
 use super::date::Date;
-use super::{Annotation, FeedId, Offset, Record, Size, Target};
 use crate::cow::CowMap;
+use crate::jobs::ids::IdSeed;
 use crate::memory::{CLOSED_CURSOR_BYTES, CURSOR_BYTES};
-use crate::work_queues::ids::IdSeed;
+use crate::record::{Annotation, FeedId, Offset, Record, Size, Target};
 use crate::{Cluster, Effect, Failure};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::tombstones::Tombstones;
-use super::{Gap, Size, Tombstone};
+use super::{Gap, Tombstone};
+use crate::record::Size;
 
 /// Disjoint. It is usually empty, and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use util::heap;
 
-use super::{FeedId, Record, Size};
-use crate::survey::FeedRange;
+use crate::record::{FeedId, FeedRange, Record, Size};
 
 /// Tombstones in a page. A lookup decodes one page.
 const PAGE_MAX: usize = 128;

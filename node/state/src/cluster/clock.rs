@@ -9,7 +9,6 @@ use super::Cluster;
 use super::nodes::{EpochId, Nodes};
 use super::wall_clocks::WallClocks;
 use crate::NodeId;
-use crate::context::Context;
 use crate::limits::CLOCK_STEP_MAX_MS;
 
 /// A node's estimate of the replicated clock and its wall clock, read together. Unlike a
@@ -46,20 +45,20 @@ impl Clock {
     }
 
     /// `Command::WallClock`.
-    pub(crate) fn wall_clock_reported(&mut self, cx: &Context, wall_ms: u64) {
+    pub(crate) fn wall_clock_reported(&mut self, origin: NodeId, epoch_id: EpochId, wall_ms: u64) {
         // The level may have been raised after a node that stayed up answered a restart with this command.
-        self.wall_clocks.heard_from(cx.epoch_id);
-        self.wall_clocks.told(cx.origin, wall_ms, self.now_ms);
+        self.wall_clocks.heard_from(epoch_id);
+        self.wall_clocks.told(origin, wall_ms, self.now_ms);
     }
 
     /// `Command::ClockReport`. Returns whether it answers the pending restart, and so counts as a tick.
-    pub(crate) fn reported(&mut self, cx: &Context, report: ClockReport) -> bool {
+    pub(crate) fn reported(&mut self, origin: NodeId, epoch_id: EpochId, report: ClockReport) -> bool {
         let answers = report.restart.is_some() && report.restart == self.wall_clocks.restart_began_ms();
         if answers {
-            self.advance(cx.epoch_id, report.clock_ms);
-            self.wall_clocks.heard_from(cx.epoch_id);
+            self.advance(epoch_id, report.clock_ms);
+            self.wall_clocks.heard_from(epoch_id);
         }
-        self.wall_clocks.sample(cx.origin, report.wall_ms, report.clock_ms);
+        self.wall_clocks.sample(origin, report.wall_ms, report.clock_ms);
         answers
     }
 

@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use super::settings::Unchanged;
-use crate::{Effect, NodeId, NodeInfo, Outcome};
+use crate::{NodeId, NodeInfo};
 
 /// Clients are redirected to a node only while it has fewer than this part of its limit.
 pub(super) const REDIRECTS_BELOW_PERCENT: usize = 90;
@@ -26,21 +25,6 @@ impl Drain {
 }
 
 impl Cluster {
-    /// `Command::Drain`.
-    pub(crate) fn drain(&mut self, node: NodeId, drain: Option<Drain>, effects: &mut Vec<Effect>) -> Outcome {
-        let Some(epoch_id) = self.nodes.epoch_id_of(node) else {
-            return Outcome::Unchanged(Unchanged::NotFound);
-        };
-        let before = match drain {
-            Some(drain) => self.drains.insert(epoch_id, drain),
-            None => self.drains.remove(&epoch_id),
-        };
-        if let Some((node, epoch)) = self.nodes.up(epoch_id).filter(|_| before != drain) {
-            effects.push(Effect::Drain { node, epoch, drain });
-        }
-        Outcome::Ok
-    }
-
     /// How the node drains; `None`: it is down, or serves its clients.
     pub fn draining(&self, node: NodeId) -> Option<Drain> {
         self.drains.get(&self.nodes.epoch_id_of(node)?).copied()

@@ -9,9 +9,9 @@
 //! a [release](crate::release) changed has a predicate here, and nothing else in this crate compares levels.
 
 use super::Cluster;
+use crate::NodeId;
 use crate::limits::QueueLimits;
 use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2};
-use crate::{Effect, NodeId, NodeInfo};
 
 impl Cluster {
     /// The cluster's level; 0: none has been agreed on yet.
@@ -48,15 +48,6 @@ impl Cluster {
             return queue;
         }
         QueueLimits { messages: u32::MAX, bytes: u64::MAX, ..queue }
-    }
-
-    /// Whether a starting node understands the cluster's level. If not, it may not take part.
-    pub(crate) fn understands(&self, node: NodeId, info: &NodeInfo, effects: &mut Vec<Effect>) -> bool {
-        let understands = info.feature_level >= self.feature_level;
-        if !understands {
-            effects.push(Effect::Outdated { node, understood: info.feature_level, used: self.feature_level });
-        }
-        understands
     }
 }
 

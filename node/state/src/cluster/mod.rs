@@ -5,6 +5,8 @@ pub(crate) mod drain;
 pub(crate) mod features;
 pub(crate) mod nodes;
 pub(crate) mod over_share;
+pub(crate) mod pressure;
+pub(crate) mod rates;
 pub(crate) mod rebalance;
 pub(crate) mod settings;
 pub(crate) mod state_budget;
@@ -19,13 +21,13 @@ use bytes::Bytes;
 
 use self::clock::Clock;
 use self::drain::Drain;
-use self::nodes::{Accepted, EpochId, NodeStatus, Nodes};
+use self::nodes::{EpochId, NodeStatus, Nodes};
 use self::over_share::OverShare;
 use self::rebalance::Rebalance;
 use self::settings::Settings;
 use self::state_budget::StateBudget;
 use crate::limits::{QueueLimits, WhenFull};
-use crate::{Command, Effect, Epoch, NodeId, NodeInfo, Pack, PackError, Pressure};
+use crate::{Epoch, NodeId, NodeInfo, Pressure};
 
 /// The control plane of the state. It depends on no other part.
 #[derive(Clone, Debug, Default)]
@@ -73,31 +75,6 @@ impl Cluster {
         self.nodes.statuses().collect()
     }
 
-    /// What any live node is short of.
-    #[inline]
-    pub fn pressure(&self) -> Pressure {
-        if self.pressures.is_empty() {
-            return Pressure::default();
-        }
-        let all = || self.pressures.values();
-        Pressure {
-            disk: all().any(|of| of.disk),
-            memory: all().any(|of| of.memory),
-            missing: all().any(|of| of.missing),
-        }
-    }
-
-    /// What the node has reported in its current epoch.
-    pub fn pressure_of(&self, node: NodeId) -> Pressure {
-        self.nodes.epoch_id_of(node).and_then(|id| self.pressures.get(&id)).copied().unwrap_or_default()
-    }
-
-    /// `Command::Pressure`.
-    pub(crate) fn set_pressure(&mut self, epoch_id: EpochId, pressure: Pressure) {
-        self.pressures.insert(epoch_id, pressure);
-        self.pressures.retain(|_, pressure| *pressure != Pressure::default());
-    }
-
     /// The limits by which the node's commands are applied.
     pub fn queue_limits(&self, node: NodeId) -> QueueLimits {
         QueueLimits { when_full: self.when_full(), ..self.nodes.limits(node).queue }
@@ -114,6 +91,11 @@ impl Cluster {
         self.nodes.claims_of(node)
     }
 
+    #[inline]
+    pub(crate) fn tracks_births(&self) -> bool {
+        self.settings.flows.any_decodes_sparkplug() && self.has_birth_registry()
+    }
+
     /// Whether the address is in a banned network.
     pub fn is_address_banned(&self, address: IpAddr) -> bool {
         self.settings.is_address_banned(address, self.clock_ms())
@@ -124,56 +106,23 @@ impl Cluster {
         self.settings.is_banned(client, user, address, self.clock_ms())
     }
 
-    /// Counts a pack as applied, and returns the epoch that sent it. `None`: the pack must be ignored.
-    #[inline]
-    pub(crate) fn accept(&mut self, pack: &Pack, effects: &mut Vec<Effect>) -> Option<EpochId> {
-        let epoch_id = match self.nodes.accept(pack)? {
-            Accepted::Opens => self.node_up(pack, effects)?,
-            Accepted::Continues(epoch_id) => {
-                // Any pack shows that its node is up. With clock reports, that does not settle a restart: the restarted
-                // nodes also need the time that this node has measured.
-                if !self.has_clock_reports() {
-                    self.clock.wall_clocks.heard_from(epoch_id);
-                }
-                epoch_id
-            }
-        };
-        self.nodes.advance(pack.origin);
-        Some(epoch_id)
+    /// Ends the node's current epoch if it is `epoch` (any, if `None`), and returns the one that ended.
+    pub(crate) fn end_epoch(&mut self, node: NodeId, epoch: Option<Epoch>) -> Option<Epoch> {
+        let ended = self.nodes.down(node, epoch, self.session_clock_ms())?;
+        self.chunks.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        self.pressures.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        self.over_share.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        self.publish_rates.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        Some(ended)
     }
 
-    fn node_up(&mut self, pack: &Pack, effects: &mut Vec<Effect>) -> Option<EpochId> {
-        let Some(Command::NodeUp { info }) = pack.commands.first() else { return None };
-        let node = pack.origin;
-        if !self.understands(node, info, effects) {
-            return None;
-        }
-        let returns = self.nodes.knows(node);
-        self.node_down(node, None, effects);
-        let epoch_id = self.nodes.open(node, pack.epoch, info.clone());
-        self.clock.wall_clocks.epoch_began(epoch_id, returns, self.clock.now_ms);
-        effects.push(Effect::NodeUp { node, epoch: pack.epoch, info: info.clone() });
-        Some(epoch_id)
-    }
-
-    /// Ends the node's current epoch if it is `epoch` (any, if `None`).
-    pub(crate) fn node_down(&mut self, node: NodeId, epoch: Option<Epoch>, effects: &mut Vec<Effect>) {
-        if let Some(epoch) = self.nodes.down(node, epoch, self.session_clock_ms()) {
-            self.chunks.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            self.drains.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            self.pressures.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            self.over_share.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            self.publish_rates.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
-            effects.push(Effect::NodeDown { node, epoch });
-        }
-    }
-
-    /// Reassembles the command that ends with the chunk `last`.
-    pub(crate) fn reassemble(&self, epoch_id: EpochId, last: &Bytes) -> Result<Command, PackError> {
+    /// The encoded command that ends with the chunk `last`.
+    pub(crate) fn join_chunks(&self, epoch_id: EpochId, last: &Bytes) -> Vec<u8> {
         let chunks = self.chunks.get(&epoch_id).into_iter().flatten().chain([last]);
         let mut whole = Vec::with_capacity(chunks.clone().map(Bytes::len).sum());
         chunks.for_each(|chunk| whole.extend_from_slice(chunk));
-        Command::decode(&whole)
+        whole
     }
 
     pub(crate) fn check_invariants(&self) {

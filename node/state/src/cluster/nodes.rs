@@ -6,10 +6,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::NodeLimits;
 use crate::sharing::Sharing;
-use crate::{Command, Epoch, NodeId, NodeInfo, Pack};
+use crate::{Epoch, NodeId};
 
 /// Short id of one epoch of one node; reused only when nothing refers to it.
 pub(crate) type EpochId = u32;
+
+/// Where a node can be reached and what it is called.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeInfo {
+    pub name: String,
+    /// host:port of the peer (gRPC) listener as others reach it.
+    pub peer_addr: String,
+    /// host:port of the HTTP API.
+    pub api_addr: String,
+    pub mqtt_addr: String,
+    pub ws_addr: String,
+    /// A full version, see `util::version`.
+    pub version: String,
+    /// See [`crate::FEATURE_LEVEL`].
+    pub feature_level: u32,
+    pub limits: NodeLimits,
+    pub sharing: Sharing,
+    /// Server Reference that sends clients to this node; empty: none are sent here.
+    pub server_reference: String,
+    /// Most clients at the same time.
+    pub connections_max: u32,
+}
 
 /// One epoch of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,18 +84,23 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// `None`: a duplicate, out of sequence, or of an epoch that is not up.
-    pub(crate) fn accept(&self, pack: &Pack) -> Option<Accepted> {
-        let node = self.nodes.get(&pack.origin);
-        if pack.seq == 0
-            && matches!(pack.commands.first(), Some(Command::NodeUp { .. }))
-            && node.is_none_or(|n| pack.epoch > n.epoch)
-        {
+    /// `None`: the pack is a duplicate, out of sequence, or of an epoch that is not up.
+    pub(crate) fn accept(
+        &self,
+        origin: NodeId,
+        epoch: Epoch,
+        seq: u64,
+        begins_with_node_up: bool,
+    ) -> Option<Accepted> {
+        let node = self.nodes.get(&origin);
+        if seq == 0 && begins_with_node_up && node.is_none_or(|node| epoch > node.epoch) {
             return Some(Accepted::Opens);
         }
         let node = node?;
-        let next = node.epoch == pack.epoch && node.next_seq == pack.seq;
-        node.epoch_id.filter(|_| next).map(Accepted::Continues)
+        if node.epoch != epoch || node.next_seq != seq {
+            return None;
+        }
+        node.epoch_id.map(Accepted::Continues)
     }
 
     /// The limits that the node's newest epoch reported.

@@ -1,27 +1,10 @@
-//! How much the state holds, and what would be lost with it.
+//! Totals over all parts: how much the state holds, its memory, and what would be lost with it.
 
+use accounting::Owner;
+
+use crate::holding::Holding;
 use crate::routing::Routing;
-use crate::{Cluster, State};
-
-/// How many items of one kind the state holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holding {
-    pub count: usize,
-    /// In the singular; an `s` makes the plural.
-    pub kind: &'static str,
-}
-
-impl Holding {
-    pub const fn new(count: usize, kind: &'static str) -> Self {
-        Self { count, kind }
-    }
-}
-
-impl std::fmt::Display for Holding {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}{}", self.count, self.kind, if self.count == 1 { "" } else { "s" })
-    }
-}
+use crate::{Cluster, State, StateMemory};
 
 /// Sizes of the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,5 +89,31 @@ impl State {
             Holding::new(work_queues.len(), "work queue"),
         ];
         of_clients.into_iter().chain(settings.holdings()).filter(|holding| holding.count > 0).collect()
+    }
+
+    /// Takes constant time.
+    pub fn memory(&self) -> StateMemory {
+        // No `..`: a new part does not compile until it is counted here, or explained.
+        let Self { cluster, routing, sessions, queues, delayed, seen: _, unloaded: _ } = self;
+        StateMemory {
+            sessions: sessions.heap_bytes()
+                + routing.heap_bytes()
+                + queues.feeds.heap_bytes()
+                + cluster.births.heap_bytes()
+                + cluster.settings.heap_bytes(),
+            retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
+            on_disconnect: sessions.on_disconnect_bytes(),
+            superseded: sessions.superseded.bytes(),
+        }
+    }
+
+    /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages.
+    pub fn charged_bytes(&self, owner: &Owner) -> usize {
+        let of_sessions = match owner {
+            Owner::User(user) => self.sessions().charged_bytes(Some(&**user), ""),
+            Owner::Client(client) => self.sessions().charged_bytes(None, client),
+            _ => 0,
+        };
+        of_sessions + self.routing.retained.charged_bytes(owner) + self.delayed.charged_bytes(owner)
     }
 }

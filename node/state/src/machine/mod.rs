@@ -1,35 +1,35 @@
 //! The replicated state machine: accepts packs, and dispatches their commands to the parts of the state.
 
 pub(crate) mod holdings;
-pub(crate) mod placeholder;
-pub(crate) mod restore;
-pub(crate) mod sweep;
+mod queries;
+mod restore;
 
 use std::sync::Arc;
 
-use mqtt::Publication;
-
 use crate::apply::backlog::BacklogHandler;
+use crate::apply::births::BirthHandler;
+use crate::apply::delayed::DelayedHandler;
+use crate::apply::flows::FlowHandler;
+use crate::apply::nodes::{NodeHandler, classify};
 use crate::apply::ownership::ClaimHandler;
-use crate::apply::publish::{PublishHandler, precheck};
+use crate::apply::presubscribe::follow_groups;
+use crate::apply::publish::PublishHandler;
+use crate::apply::seen::Seen;
 use crate::apply::shared::Dispatcher;
 use crate::apply::streams::StreamHandler;
 use crate::apply::subscribe::SubscriptionHandler;
+use crate::apply::usage::UsageHandler;
 use crate::apply::work_queues::WorkHandler;
 use crate::cluster::nodes::Accepted;
 use crate::context::Context;
-use crate::delayed::DelayedHandler;
+use crate::jobs::ids::IdSeed;
 use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
 use crate::routing::Routing;
-use crate::routing::shared::SharedView;
 use crate::sessions::Sessions;
-use crate::sessions::presubscribe::follow_groups;
 use crate::sharing::SeededRandom;
-use crate::work_queues::ids::IdSeed;
 use crate::{
-    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, NodeId, Outcome, Pack, PackError,
-    QueueMemory, Refusal, RetainedView, RoutingView, SessionsView, Settings, Streams, WorkQueues,
+    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
 };
 
 /// Everything the cluster agrees on.
@@ -47,102 +47,34 @@ pub struct State {
     pub(crate) unloaded: Option<crate::Counts>,
 }
 
-/// What this node has counted since it got this state; not replicated.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
-    /// Sessions that ended because their client stayed away.
-    pub sessions_expired: u64,
-    pub wills_published: u64,
-    pub delayed_published: u64,
-    /// Delayed messages that the limits kept out.
-    pub delayed_refused: u64,
-    /// Delayed messages that their publisher's quota kept out.
-    pub delayed_over_quota: u64,
-    /// Delayed messages that were dropped because their publisher might not publish them any more.
-    pub delayed_forbidden: u64,
-}
-
 impl State {
     /// `queue_memory` counts the queued messages that this node holds in memory.
     pub fn new(queue_memory: Arc<QueueMemory>) -> Self {
         Self { queues: Queues::new(queue_memory), ..Self::default() }
     }
 
-    /// Nodes, clocks and the feature level.
-    #[inline]
-    pub fn cluster(&self) -> &Cluster {
-        &self.cluster
-    }
-
-    /// Users, their groups, rules, bans, API keys and flows.
-    #[inline]
-    pub fn settings(&self) -> &Settings {
-        &self.cluster.settings
-    }
-
-    /// Who gets the messages on a topic.
-    #[inline]
-    pub fn routing(&self) -> RoutingView<'_> {
-        let Self { cluster, routing, sessions, queues, .. } = self;
-        RoutingView { cluster, routing, sessions, feeds: &queues.feeds }
-    }
-
-    /// Retained messages, and their replay to new subscriptions.
-    #[inline]
-    pub fn retained(&self) -> RetainedView<'_> {
-        RetainedView { cluster: &self.cluster, routing: &self.routing, sessions: &self.sessions }
-    }
-
-    /// Shared subscriptions.
-    #[inline]
-    pub fn shared(&self) -> SharedView<'_> {
-        SharedView { cluster: &self.cluster, routing: &self.routing }
-    }
-
-    /// Client ids and persistent sessions, with their subscriptions and queues.
-    #[inline]
-    pub fn sessions(&self) -> SessionsView<'_> {
-        SessionsView { cluster: &self.cluster, sessions: &self.sessions, feeds: &self.queues.feeds }
-    }
-
-    /// Whether there is any stream or work queue.
-    #[inline]
-    pub fn has_sinks(&self) -> bool {
-        self.routing.has_sinks()
-    }
-
-    /// Admission on the node `origin`, for a publish that is acknowledged before `apply` could refuse it. `skipped`: the
-    /// queues of flows that reject it.
+    /// Stands in for the state while a node loads a snapshot, so that the old state can be freed first.
     ///
-    /// It leaves out the retained limits and the quotas of a delayed message, because those publishes wait for `apply`.
+    /// A copy without sessions, routes, queues, and retained and delayed messages. Nodes, settings, streams, work
+    /// queues and [`Self::counts`] keep their values, so access control and metrics are stale, but never empty.
     ///
-    /// # Errors
-    /// The publish would be refused now. A full destination takes precedence over a quota here.
-    pub fn precheck_publish(
-        &self,
-        message: &Publication<'_>,
-        user: Option<&Arc<str>>,
-        skipped: &[Arc<str>],
-        origin: NodeId,
-    ) -> Result<(), Refusal> {
-        precheck(self.routing(), &self.queues, message, user, skipped, origin)
+    /// It must not be frozen, and nothing may be applied to it.
+    pub fn placeholder(&self, queue_memory: Arc<QueueMemory>) -> Self {
+        let mut placeholder = Self::new(queue_memory);
+        placeholder.cluster = self.cluster.clone();
+        placeholder.routing.streams = self.routing.streams.clone();
+        placeholder.routing.work_queues = self.routing.work_queues.clone();
+        placeholder.sessions.last_incarnation = self.sessions.last_incarnation;
+        placeholder.queues.feeds.counters = self.queues.feeds.counters;
+        placeholder.queues.feeds.erasures = self.queues.feeds.erasures;
+        placeholder.seen = self.seen;
+        placeholder.unloaded = Some(self.counts());
+        placeholder
     }
 
-    pub fn streams(&self) -> &Streams {
-        &self.routing.streams
-    }
-
-    pub fn work_queues(&self) -> &WorkQueues {
-        &self.routing.work_queues
-    }
-
-    pub fn delayed(&self) -> &DelayedMessages {
-        &self.delayed
-    }
-
-    /// What this node has counted.
-    pub fn seen(&self) -> Seen {
-        self.seen
+    /// Whether this is a [`Self::placeholder`], in which the absence of a session or message means nothing.
+    pub fn is_placeholder(&self) -> bool {
+        self.unloaded.is_some()
     }
 
     /// Whether messages about presence are published even without subscribers, because a program in this node wants
@@ -166,7 +98,8 @@ impl State {
         pack: &Pack,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Vec<Outcome>>, PackError> {
-        let Some(epoch_id) = self.cluster.accept(pack, effects) else { return Ok(None) };
+        let mut nodes = NodeHandler { cluster: &mut self.cluster, effects };
+        let Some(epoch_id) = nodes.accept(pack) else { return Ok(None) };
         // A publish to an online session has two: its delivery and a wake-up.
         effects.reserve(2 * pack.commands.len());
         let mut cx = Context {
@@ -188,7 +121,8 @@ impl State {
                 outcomes.push(Outcome::Stale);
                 return Ok(());
             }
-            (cx.position, cx.random) = (position, SeededRandom::of_command(index, position));
+            cx.position = position;
+            cx.random = SeededRandom::of_command(index, position);
             self.command_or_chunk(command, &mut cx).map(|outcome| outcomes.push(outcome))
         });
         *effects = cx.effects;
@@ -224,7 +158,7 @@ impl State {
                 return Ok(Outcome::Ok);
             }
             Command::Part { bytes, last: true } => {
-                whole = self.cluster.reassemble(cx.epoch_id, bytes)?;
+                whole = Command::decode(&self.cluster.join_chunks(cx.epoch_id, bytes))?;
                 &whole
             }
             command => command,
@@ -243,11 +177,11 @@ impl State {
     /// # Errors
     /// As [`Self::apply`].
     pub fn reassemble(&self, mut pack: Pack) -> Result<Pack, PackError> {
-        if let Some(Accepted::Continues(epoch_id)) = self.cluster.nodes.accept(&pack)
+        if let Some(Accepted::Continues(epoch_id)) = classify(&self.cluster, &pack)
             && let Some(first) = pack.commands.first_mut()
             && let Command::Part { bytes, last: true } = first
         {
-            *first = self.cluster.reassemble(epoch_id, bytes)?;
+            *first = Command::decode(&self.cluster.join_chunks(epoch_id, bytes))?;
         }
         Ok(pack)
     }
@@ -265,36 +199,33 @@ impl State {
             Command::Flush { .. } | Command::Flushed { .. } => {}
 
             Command::NodeDown { term, .. } if *term != cx.term => return Outcome::Stale,
-            Command::NodeDown { node, epoch, .. } => cluster.node_down(*node, Some(*epoch), &mut cx.effects),
-            Command::Farewell => cluster.node_down(cx.origin, None, &mut cx.effects),
-            Command::Raise { level } => {
-                let had_flow_queues = cluster.has_flow_queues();
-                let is_new = cluster.feature_level == 0;
-                cluster.raise(*level);
-                if is_new && cluster.has_unique_ids() {
-                    self.queues.feeds.id_seed = IdSeed::PRISTINE;
-                }
-                self.queues.set_clock(cluster);
-                if !had_flow_queues && cluster.has_flow_queues() {
-                    self.adopt_flows(cx);
-                }
+            Command::NodeDown { node, epoch, .. } => self.node_handler(cx).node_down(*node, Some(*epoch)),
+            Command::Farewell => {
+                let origin = cx.origin;
+                self.node_handler(cx).node_down(origin, None);
             }
+            Command::Raise { level } => self.raise(*level, cx),
             Command::Pressure(pressure) => {
                 if cluster.has_store() {
                     cluster.set_pressure(cx.epoch_id, *pressure);
                 }
             }
             Command::OverShare(over_share) => cluster.set_over_share(cx.epoch_id, over_share),
-            Command::Drain { node, drain } => return cluster.drain(*node, *drain, &mut cx.effects),
+            Command::Drain { node, drain } => return self.node_handler(cx).drain(*node, *drain),
             Command::Rebalance(command) => return cluster.apply_rebalance(cx.origin, *command),
-            Command::Usage(report) => return self.report_usage(report, cx),
+            Command::Usage(report) => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                return UsageHandler { cluster, routing, sessions, feeds: &queues.feeds, cx }.apply(report);
+            }
             Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
             Command::StateBudget(budget) => _ = cluster.state_budgets.insert(cx.origin, *budget),
             Command::Removed { node } => {
                 cluster.clock.wall_clocks.removed(*node);
                 cluster.state_budgets.remove(node);
             }
-            Command::WallClock { wall_ms } => cluster.clock.wall_clock_reported(cx, *wall_ms),
+            Command::WallClock { wall_ms } => {
+                cluster.clock.wall_clock_reported(cx.origin, cx.epoch_id, *wall_ms)
+            }
             Command::Tick { elapsed_ms } => {
                 cluster.clock.tick(*elapsed_ms);
                 self.on_tick(cx);
@@ -304,26 +235,11 @@ impl State {
                 self.on_tick(cx);
             }
             Command::ClockReport(report) => {
-                if cluster.clock.reported(cx, *report) {
+                if cluster.clock.reported(cx.origin, cx.epoch_id, *report) {
                     self.on_tick(cx);
                 }
             }
-            Command::Settings(change) => match cluster.change_settings(change) {
-                Ok(changed) => {
-                    cx.effects.extend(changed.map(Effect::Settings));
-                    if let Change::SetUserQuotas { user, quotas } = change {
-                        self.sessions.track_user(user, !quotas.is_unlimited());
-                    }
-                    follow_groups(cluster, routing, &mut self.sessions, &mut self.queues, cx);
-                    if let Change::RemoveFlow { name } = change {
-                        self.remove_flow_queue(name, cx);
-                    }
-                    if let Change::SetFlow { name, .. } | Change::RemoveFlow { name } = change {
-                        self.forget_births(name);
-                    }
-                }
-                Err(why) => return Outcome::Unchanged(why),
-            },
+            Command::Settings(change) => return self.change_settings(change, cx),
 
             Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
             Command::Release(release) => return self.claim_handler(cx).release(release),
@@ -399,14 +315,50 @@ impl State {
             Command::WorkQueue(command) => {
                 return WorkHandler { cluster, routing, feeds: &mut self.queues.feeds, cx }.apply(command);
             }
-            Command::Flow(command) => return self.flow_command(command, cx),
-            Command::Births(batch) => return self.record_births(batch, cx),
+            Command::Flow(command) => return self.flow_handler(cx).apply(command),
+            Command::Births(batch) => return self.birth_handler(cx).record(batch),
 
             Command::Delayed(change) => {
                 let Self { cluster, routing, sessions, queues, delayed, seen, unloaded: _ } = self;
                 let publisher = PublishHandler { cluster, routing, sessions, queues, cx };
                 return DelayedHandler { delayed, seen, publisher }.change(change);
             }
+        }
+        Outcome::Ok
+    }
+
+    /// `Command::Raise`, and the one-time conversions that a new level brings.
+    fn raise(&mut self, level: u32, cx: &mut Context) {
+        let cluster = &mut self.cluster;
+        let had_flow_queues = cluster.has_flow_queues();
+        let is_new = cluster.feature_level == 0;
+        cluster.raise(level);
+        if is_new && cluster.has_unique_ids() {
+            self.queues.feeds.id_seed = IdSeed::PRISTINE;
+        }
+        self.queues.set_clock(cluster);
+        if !had_flow_queues && cluster.has_flow_queues() {
+            self.flow_handler(cx).adopt_flows();
+        }
+    }
+
+    /// `Command::Settings`, and what follows from it in other parts.
+    fn change_settings(&mut self, change: &Change, cx: &mut Context) -> Outcome {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        let changed = match cluster.change_settings(change) {
+            Ok(changed) => changed,
+            Err(why) => return Outcome::Unchanged(why),
+        };
+        cx.effects.extend(changed.map(Effect::Settings));
+        if let Change::SetUserQuotas { user, quotas } = change {
+            sessions.track_user(user, !quotas.is_unlimited());
+        }
+        follow_groups(cluster, routing, sessions, queues, cx);
+        if let Change::RemoveFlow { name } = change {
+            self.flow_handler(cx).remove_flow_queue(name);
+        }
+        if let Change::SetFlow { name, .. } | Change::RemoveFlow { name } = change {
+            self.birth_handler(cx).flow_changed(name);
         }
         Outcome::Ok
     }
@@ -425,12 +377,12 @@ impl State {
         follow_groups(cluster, routing, sessions, queues, cx);
     }
 
-    pub(crate) fn claim_handler<'a>(&'a mut self, cx: &'a mut Context) -> ClaimHandler<'a> {
+    fn claim_handler<'a>(&'a mut self, cx: &'a mut Context) -> ClaimHandler<'a> {
         let Self { cluster, routing, sessions, queues, seen, .. } = self;
         ClaimHandler { cluster, routing, sessions, queues, seen, cx }
     }
 
-    pub(crate) fn subscription_handler<'a>(&'a mut self, cx: &'a mut Context) -> SubscriptionHandler<'a> {
+    fn subscription_handler<'a>(&'a mut self, cx: &'a mut Context) -> SubscriptionHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
         SubscriptionHandler { cluster, routing, sessions, queues, cx }
     }
@@ -438,6 +390,20 @@ impl State {
     fn publish_handler<'a>(&'a mut self, cx: &'a mut Context) -> PublishHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
         PublishHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn node_handler<'a>(&'a mut self, cx: &'a mut Context) -> NodeHandler<'a> {
+        NodeHandler { cluster: &mut self.cluster, effects: &mut cx.effects }
+    }
+
+    fn flow_handler<'a>(&'a mut self, cx: &'a mut Context) -> FlowHandler<'a> {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        FlowHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn birth_handler<'a>(&'a mut self, cx: &'a mut Context) -> BirthHandler<'a> {
+        let Self { cluster, sessions, queues, .. } = self;
+        BirthHandler { cluster, sessions, feeds: &queues.feeds, cx }
     }
 
     fn dispatcher<'a>(&'a mut self, cx: &'a mut Context) -> Dispatcher<'a> {

@@ -38,7 +38,7 @@ impl State {
         self.queues.set_clock(&self.cluster);
         let nodes: Vec<NodeId> = self.cluster.nodes.statuses().map(|status| status.node).collect();
         for node in nodes {
-            self.cluster.node_down(node, None, &mut cx.effects);
+            self.node_handler(&mut cx).node_down(node, None);
         }
         self.routing.work_queues.tick(&self.cluster, usize::MAX, &mut cx.effects);
         let routes: Vec<Arc<str>> =

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mqtt::Message;
 
-use super::is_expired;
+use crate::record::is_expired;
 use crate::{Body, ReaderTag};
 
 /// What the allocations of a queued message take besides its bytes.

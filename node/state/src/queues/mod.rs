@@ -27,7 +27,8 @@ pub(crate) use context::QueueContext;
 pub(crate) use entry::Entry;
 pub use memory::QueueMemory;
 pub(crate) use memory::QueuedMessage;
-pub use page::{DeliveryPage, Loaded, Pending};
+pub use page::{DeliveryPage, Loaded, Pending, QueuedDelivery};
+pub use queue::DeliveryStep;
 pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
     BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem,
@@ -62,8 +63,4 @@ impl Queues {
         let clock_ms = cluster.clock_ms();
         self.now = if cluster.has_store() { Received::At(clock_ms) } else { Received::NoLaterThan(clock_ms) };
     }
-}
-
-pub(crate) fn is_expired(expires_at_ms: u64, clock_ms: u64) -> bool {
-    expires_at_ms != 0 && expires_at_ms <= clock_ms
 }

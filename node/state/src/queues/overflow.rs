@@ -9,7 +9,7 @@ use super::{Entry, Queue, QueueContext, Queues};
 use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feeds;
 use crate::limits::{REJOIN_BELOW, WhenFull};
-use crate::routing::subscribers::Sub;
+use crate::subscription::Sub;
 use crate::{Advance, ConsumerId, Filled, Offset, Size};
 
 impl Queue {

@@ -6,10 +6,33 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use super::{Entry, Queue};
-use crate::{Address, BY_TOPIC, Body, QueueSeq, QueuedDelivery};
+use crate::{Address, BY_TOPIC, Body, QueueSeq};
 
 /// Messages that the owner has read from the store.
 pub type Loaded = BTreeMap<Address, Arc<Message>>;
+
+/// One queued delivery, as the owner sends it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueuedDelivery {
+    pub seq: QueueSeq,
+    pub message: Arc<Message>,
+    /// The replicated clock when it was published.
+    pub received_ms: u64,
+    /// Effective QoS, 1 or 2.
+    pub qos: QoS,
+    pub retain: bool,
+    pub subscription_ids: Vec<u32>,
+    /// An earlier owner may have sent it.
+    pub dup: bool,
+    /// QoS 2: PUBREC is recorded; send PUBREL instead of PUBLISH.
+    pub received: bool,
+    /// Set if a `$reader` subscription has queued it.
+    pub reader: Option<crate::ReaderDelivery>,
+    /// The feed of the stream that it was read from.
+    pub stream: Option<crate::FeedId>,
+    /// The shared subscription that it came through.
+    pub share: Option<Arc<str>>,
+}
 
 /// A page of a queue for its owner.
 #[derive(Clone, Debug, Default)]

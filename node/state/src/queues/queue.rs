@@ -1,6 +1,7 @@
 //! The queue of a persistent session or a shared subscription: incomplete deliveries at QoS 1 and 2.
 
 use mqtt::QoS;
+use serde::{Deserialize, Serialize};
 
 use super::held::Held;
 use super::{Entry, QueueContext};
@@ -8,7 +9,18 @@ use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feeds;
 use crate::compact::Sparse;
 use crate::limits::{PACKET_IDS, QueueLimits, REPLAY_BELOW, REPLAY_BELOW_BYTES, RESERVED_MAX, WhenFull};
-use crate::{Body, DeliveryStep, QueueSeq, Size};
+use crate::{Body, QueueSeq, Size};
+
+/// Progress of one delivery to a persistent session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeliveryStep {
+    /// QoS 2: the client sent PUBREC; PUBREL may go out.
+    Received,
+    /// PUBACK, PUBCOMP, or an error acknowledgement: the delivery is over.
+    Done,
+    /// An error acknowledgement of a shared subscription's message: another member gets it.
+    Refused,
+}
 
 /// A *window* of deliveries that have a position for sending, followed by messages that *wait* for one, and by a
 /// backlog in the store while the consumer is offline or behind.

@@ -17,7 +17,7 @@ use self::replay::Revision;
 use crate::cow::CowMap;
 use crate::limits::NodeLimits;
 use crate::memory::message_bytes;
-use crate::queues::is_expired;
+use crate::record::is_expired;
 use crate::{Cluster, QuotaKey, QuotaRefusal, QuotaScope, Resource, Settings, UserTotals};
 
 /// Small owners may exceed a limit by this fraction of it. Headroom within the limit would take capacity from a fleet that
@@ -42,7 +42,7 @@ pub(crate) struct Kept {
 #[derive(Debug, Default)]
 pub(crate) struct Retained {
     messages: CowMap<Kept>,
-    topics: BTreeSet<Arc<str>>,
+    pub(crate) topics: BTreeSet<Arc<str>>,
     /// Of the message set last.
     revision: Revision,
     /// Messages that were published at QoS 0.

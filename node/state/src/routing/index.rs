@@ -14,11 +14,12 @@ use util::heap;
 use super::routes::EpochIds;
 use super::shared::group::{Group, Groups};
 use super::sinks::Sink;
-use super::subscribers::{Hit, Sub, Subscribers, hits};
+use super::subscribers::{Hit, Subscribers, hits};
 use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
 use crate::cow::PREFETCHED_KEYS_MAX;
 use crate::limits::STEPS_PER_DELIVERY;
+use crate::subscription::Sub;
 
 /// All that subscribes to one filter, by kind. Most filters have subscribers of one kind, which needs no
 /// allocation here.

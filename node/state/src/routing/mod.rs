@@ -7,10 +7,10 @@ pub(crate) mod routes;
 pub mod shared;
 pub(crate) mod sinks;
 pub(crate) mod subscribers;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 
-use accounting::Owner;
 use arcstr::ArcStr;
 use mqtt::topic::{has_wildcard, parse_share};
 use util::heap;
@@ -21,11 +21,10 @@ use self::quota::FilterQuota;
 use self::routes::Routes;
 use self::shared::Shared;
 use self::shared::group::{Group, Member};
-use self::subscribers::Sub;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::queues::Queue;
 use crate::retained::Retained;
-use crate::sessions::Sessions;
+use crate::subscription::Sub;
 use crate::{NodeId, Streams, WorkQueues};
 
 #[derive(Debug, Default)]
@@ -42,11 +41,7 @@ pub(crate) struct Routing {
     pub dedup: Dedup,
     /// The sum of [`Self::group_bytes_of`] over all shared subscriptions.
     pub group_bytes: usize,
-    pub usage: crate::quotas::backlog::BacklogUsage,
-}
-
-pub(crate) fn quota_owner(client: &Arc<str>, sessions: &Sessions) -> Owner {
-    Owner::of_client(sessions.logins().user(client).map(Arc::from).as_ref(), client)
+    pub usage: self::usage::BacklogUsage,
 }
 
 impl Routing {
@@ -144,11 +139,6 @@ impl Routing {
             + self.dedup.heap_bytes()
             + self.usage.heap_bytes()
             + work_queues.heap_bytes()
-    }
-
-    /// Charges a session's subscriptions to its owner, after a log-in may have changed that.
-    pub(crate) fn follow_login(&mut self, client: &Arc<str>, sessions: &Sessions) {
-        self.quota.transfer(client, || quota_owner(client, sessions));
     }
 
     /// The nodes that are up and have clean subscribers of the topic; one may come more than once.

@@ -2,56 +2,13 @@
 
 use std::sync::Arc;
 
-use mqtt::topic::parse_share;
-use mqtt::{Message, QoS};
-use serde::{Deserialize, Serialize};
+use mqtt::QoS;
 use smallvec::SmallVec;
 use util::heap;
 
+use crate::AtQos0;
 use crate::cow_set::CowSet;
-use crate::retained::replay::Replayed;
-use crate::{AtQos0, StoredOptions, Subscription};
-
-/// What a subscription says besides its filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sub {
-    pub options: StoredOptions,
-    /// Subscription identifier; 0: none.
-    pub id: u32,
-}
-
-impl Sub {
-    pub(crate) fn with_filter(&self, filter: &str) -> Subscription {
-        Subscription { filter: filter.into(), options: self.options, id: self.id }
-    }
-
-    pub(crate) fn is_durable(&self) -> bool {
-        self.options.qos > QoS::AtMostOnce
-    }
-
-    /// See [`StoredOptions::copy_key`].
-    #[inline]
-    pub(crate) fn copy_key(&self) -> u32 {
-        self.options.copy_key(self.id)
-    }
-
-    /// Whether the retained messages go to a subscription [MQTT-3.3.1-9 to MQTT-3.3.1-11]: to a
-    /// shared one they do not [MQTT-4.8.2].
-    pub(crate) fn wants_retained(&self, filter: &str, is_new: bool) -> bool {
-        parse_share(filter).is_none() && self.options.wants_retained(is_new)
-    }
-
-    /// A message as the first one of the subscription.
-    pub(crate) fn replayed<'a>(&self, message: &'a Arc<Message>) -> Replayed<'a> {
-        Replayed { message, qos: message.qos.min(self.options.qos), subscription_id: self.id }
-    }
-
-    /// Whether a message of `publisher` must not go to `client` [MQTT-3.8.3-3].
-    #[inline]
-    pub(crate) fn excludes(&self, client: &str, publisher: &str) -> bool {
-        self.options.no_local && client == publisher
-    }
-}
+use crate::subscription::Sub;
 
 /// The persistent sessions that subscribe to one filter. Most filters have one, which needs no allocation.
 #[derive(Debug, Default)]

@@ -107,7 +107,7 @@ impl Claimed {
         }
     }
 
-    pub(super) fn will(&self) -> Option<&Will> {
+    pub(crate) fn will(&self) -> Option<&Will> {
         match self {
             Self::Persistent(session) => session.will().map(Arc::as_ref),
             Self::Clean(claim) => claim.will().map(Arc::as_ref),

@@ -1,21 +1,22 @@
 //! The owners of client ids, and the persistent sessions.
 
+pub(crate) mod claim;
 pub(crate) mod footprint;
+pub(crate) mod listed;
 pub(crate) mod logins;
 pub(crate) mod presence;
-pub(crate) mod presubscribe;
+pub(crate) mod readers;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 mod subs;
 mod superseded;
-pub(crate) mod suspension;
 mod usage;
 pub(crate) mod view;
 pub(crate) mod will;
-mod work;
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use mqtt::topic::parse_share;
 
 use self::footprint::{Footprint, Footprints};
@@ -30,7 +31,7 @@ use crate::cow_set::CowSet;
 use crate::limits::REPLACED_MAX;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::index::TopicIndex;
-use crate::{Claim, Cluster, ConsumerId, Effect, Epoch, Incarnation, NodeId, Outcome, Places};
+use crate::{Claim, Cluster, ConsumerId, Effect, Epoch, FilterQuota, Incarnation, NodeId, Outcome, Places};
 
 /// A claimed client id. A clean session is nothing but its claim; there may be millions.
 #[derive(Clone, Debug)]
@@ -367,6 +368,16 @@ impl Sessions {
 
     pub(crate) fn logins(&self) -> &Logins {
         &self.logins
+    }
+
+    /// The owner that the client's subscriptions are charged to.
+    pub(crate) fn quota_owner(&self, client: &Arc<str>) -> Owner {
+        Owner::of_client(self.logins.user(client).map(Arc::from).as_ref(), client)
+    }
+
+    /// Charges a session's subscriptions to its owner, after a log-in may have changed that.
+    pub(crate) fn transfer_quota(&self, client: &Arc<str>, quota: &mut FilterQuota) {
+        quota.transfer(client, || self.quota_owner(client));
     }
 
     /// Notes who is behind a claimed client id.

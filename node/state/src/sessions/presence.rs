@@ -14,13 +14,9 @@ use super::Sessions;
 use super::logins::Login;
 use crate::cluster::nodes::EpochId;
 use crate::routing::Routing;
+use crate::syntax::{CONSUMER_PREFIX, PRESENCE};
 use crate::{Cluster, Gone, Incarnation};
 
-/// Client ids of sessions that nodes read themselves. No client can have them, and nobody is told of them.
-pub const CONSUMER_PREFIX: &str = "$flow/";
-
-/// What all topics of presence begin with.
-pub const PRESENCE: &str = "$presence/";
 const CLIENTS: &str = "clients/";
 const USERS: &str = "users/";
 

@@ -10,7 +10,7 @@ use super::subs::Subs;
 use super::{Claimed, CleanClaim};
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues};
-use crate::routing::subscribers::Sub;
+use crate::subscription::Sub;
 use crate::{Incarnation, Will};
 
 /// `S`: the subscriptions. The writer borrows the session's, which have the same encoding.

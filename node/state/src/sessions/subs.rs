@@ -9,7 +9,7 @@ use util::heap;
 
 use super::footprint::FilterSizes;
 use crate::compact::{exact, insert_at, remove_at};
-use crate::routing::subscribers::Sub;
+use crate::subscription::Sub;
 
 /// Up to this many subscriptions are an array, whose totals are computed when needed.
 const FEW_MAX: usize = 8;

@@ -265,7 +265,7 @@ impl Sessions {
     }
 
     /// Refuses a session that an operator prepares. It has no user yet.
-    pub(super) fn check_new_session(&self, client: &str, cluster: &Cluster) -> Result<(), QuotaRefusal> {
+    pub(crate) fn check_new_session(&self, client: &str, cluster: &Cluster) -> Result<(), QuotaRefusal> {
         let mut keys = QuotaKey::of_client(client, None);
         let full = keys.find(|key| self.room(*key, Resource::Sessions, cluster) == Some(0));
         full.map_or(Ok(()), |key| Err(key.refusal(Resource::Sessions)))

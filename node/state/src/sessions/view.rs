@@ -205,6 +205,14 @@ impl<'a> SessionsView<'a> {
         subs.map(|(filter, sub)| sub.with_filter(filter)).collect()
     }
 
+    /// The shared subscriptions in which a persistent session is suspended.
+    pub fn suspended_subscriptions(self, client: &str) -> Vec<Subscription> {
+        let Some(session) = self.sessions.session(client) else { return Vec::new() };
+        let shared = session.shared_filters().filter_map(|filter| Some((filter, session.subs.get(filter)?)));
+        let suspended = shared.filter(|(_, sub)| sub.options.flags.is_suspended());
+        suspended.map(|(filter, sub)| sub.with_filter(filter)).collect()
+    }
+
     /// The subscriptions of a persistent session to `$SYS` topics.
     pub fn server_subscriptions(self, client: &str) -> Vec<Subscription> {
         // '0' follows '/'.

@@ -200,7 +200,7 @@ impl Loader {
         let client = sessions.key(client).cloned();
         let client = client.ok_or_else(|| damaged("the snapshot has a login for an unknown client ID"))?;
         sessions.set_login(&client, &login);
-        routing.follow_login(&client, sessions);
+        sessions.transfer_quota(&client, &mut routing.quota);
         Ok(())
     }
 

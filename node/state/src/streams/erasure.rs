@@ -6,20 +6,15 @@
 //! 2. `Revoke` drops the pending offsets, and those of removed streams, from the queues of a batch of sessions.
 //! 3. `Swept` clears the marks. Until then, any node can resume at step 2.
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Stream, Streams};
-use crate::apply::streams::StreamHandler;
 use crate::backlog::tombstones::Tombstones;
 use crate::limits::TOMBSTONES_MAX;
-use crate::{
-    Address, BY_TOPIC, Body, ConsumerId, DropReason, Dropped, Effect, FeedId, FrozenBacklogs, Holes, Outcome,
-    Size, Tombstone, Unchanged,
-};
+use crate::{Address, BY_TOPIC, Body, FeedId, Holes, Size, Tombstone, Unchanged};
 
 /// Walking the holes across more offsets than this costs more than a lookup.
 const WALK_MAX: u64 = 128;
@@ -62,6 +57,16 @@ impl Erasures {
     pub fn is_pending(&self) -> bool {
         !self.pending.is_empty()
     }
+
+    /// Marks what is pending as requested by an operator.
+    pub(crate) fn note_request(&mut self) {
+        self.is_requested |= self.is_pending();
+    }
+
+    pub(crate) fn clear_pending(&mut self) {
+        self.pending = Tombstones::default();
+        self.is_requested = false;
+    }
 }
 
 impl Stream {
@@ -98,7 +103,7 @@ impl Stream {
     }
 
     /// Returns how many messages the stream loses.
-    fn erase(&mut self, tombstones: &[Tombstone]) -> Result<u64, Unchanged> {
+    pub(crate) fn erase(&mut self, tombstones: &[Tombstone]) -> Result<u64, Unchanged> {
         let mut tombstones = tombstones.to_vec();
         tombstones.retain(|t| t.start.messages < t.end.messages && t.end.messages <= self.tail.messages);
         Tombstone::coalesce(&mut tombstones);
@@ -117,7 +122,7 @@ impl Stream {
         Ok(self.adopt(erased))
     }
 
-    fn purge(&mut self) -> u64 {
+    pub(crate) fn purge(&mut self) -> u64 {
         let mut erased = Self { head: self.tail, holes: Holes::default(), ..self.clone() };
         erased.erasures.pending = Tombstones::default();
         if self.tail.messages > 0 {
@@ -135,18 +140,18 @@ impl Stream {
 }
 
 /// Decides which queued messages must not be delivered.
-struct Revoked<'a>(BTreeMap<FeedId, &'a Erasures>);
+pub(crate) struct Revoked<'a>(BTreeMap<FeedId, &'a Erasures>);
 
 impl<'a> Revoked<'a> {
-    fn new(streams: &'a Streams) -> Self {
+    pub(crate) fn new(streams: &'a Streams) -> Self {
         Self(streams.iter().map(|(_, stream)| (stream.feed, &stream.erasures)).collect())
     }
 
-    fn contains(&self, Address { feed, position }: Address) -> bool {
+    pub(crate) fn contains(&self, Address { feed, position }: Address) -> bool {
         feed & BY_TOPIC != 0 && self.0.get(&feed).is_none_or(|erasures| erasures.pending.contains(position))
     }
 
-    fn is_requested(&self, feed: FeedId) -> bool {
+    pub(crate) fn is_requested(&self, feed: FeedId) -> bool {
         self.0.get(&feed).is_none_or(|erasures| erasures.is_requested)
     }
 }
@@ -155,111 +160,5 @@ pub(crate) fn address_of(body: &Body) -> Option<Address> {
     match body {
         Body::Stored { address, .. } => Some(*address),
         Body::Inline(_) => None,
-    }
-}
-
-impl StreamHandler<'_> {
-    pub(crate) fn erase(&mut self, Erase { name, feed, tombstones, max_per_topic }: &Erase) -> Outcome {
-        self.erase_with(name, *feed, max_per_topic.is_none(), |stream| {
-            if max_per_topic.is_some() && *max_per_topic != stream.options.max_per_topic {
-                return Outcome::Stale;
-            }
-            stream.erase(tombstones).map_or_else(Outcome::Unchanged, Outcome::Counted)
-        })
-    }
-
-    pub(crate) fn purge(&mut self, name: &str, feed: FeedId) -> Outcome {
-        self.erase_with(name, feed, true, |stream| Outcome::Counted(stream.purge()))
-    }
-
-    fn erase_with(
-        &mut self,
-        name: &str,
-        feed: FeedId,
-        is_requested: bool,
-        erase: impl FnOnce(&mut Stream) -> Outcome,
-    ) -> Outcome {
-        let outcome = self.routing.streams.update(name, |stream| {
-            let outcome = (stream.feed == feed).then(|| erase(stream))?;
-            stream.erasures.is_requested |= is_requested && stream.erasures.is_pending();
-            Some(outcome)
-        });
-        self.note_erased(is_requested);
-        outcome.flatten().unwrap_or(Outcome::Unchanged(Unchanged::NotFound))
-    }
-
-    pub(crate) fn revoke(&mut self, clients: &[Arc<str>]) -> Outcome {
-        let (revoked, is_requested, mut total) = (Revoked::new(&self.routing.streams), Cell::new(false), 0);
-        let is_revoked = |address: Address| {
-            let is_revoked = revoked.contains(address);
-            is_requested.update(|so_far| so_far || (is_revoked && revoked.is_requested(address.feed)));
-            is_revoked
-        };
-        for client in clients {
-            let Some(session) = self.sessions.session_mut(client) else { continue };
-            let is_online = session.owner().is_some();
-            let count = session.queue.revoke(is_revoked, is_online, self.queues);
-            if count > 0 {
-                let (consumer, reason) = (ConsumerId::Session(Arc::clone(client)), DropReason::Purged);
-                self.cx.effects.push(Effect::Dropped(Dropped { consumer, reason, count, topic: None }));
-            }
-            self.sessions.wake(client, self.cluster, self.queues, self.cx);
-            total += count;
-        }
-        let is_requested = is_requested.get();
-        self.note_erased(is_requested);
-        Outcome::Counted(total)
-    }
-
-    pub(crate) fn swept(&mut self, all: &[Swept]) -> Outcome {
-        for Swept { name, feed, version } in all {
-            self.routing.streams.update(name, |stream| {
-                if (stream.feed, stream.erasures.version) == (*feed, *version) {
-                    (stream.erasures.pending, stream.erasures.is_requested) = (Tombstones::default(), false);
-                }
-            });
-        }
-        Outcome::Ok
-    }
-
-    fn note_erased(&mut self, is_requested: bool) {
-        self.queues.feeds.note_release();
-        if is_requested {
-            self.queues.feeds.note_erasure(self.cluster);
-        }
-    }
-}
-
-impl FrozenBacklogs {
-    /// The sessions that have queued an erased message, each with the length of its queue. Walks all sessions.
-    pub fn sessions_to_revoke(&self) -> Vec<(Arc<str>, usize)> {
-        let revoked = Revoked::new(&self.streams);
-        let affected = self.queues().filter(|(_, is_group, queue)| {
-            !is_group && queue.bodies().filter_map(address_of).any(|address| revoked.contains(address))
-        });
-        affected.map(|(client, _, queue)| (Arc::clone(client), queue.len())).collect()
-    }
-
-    /// What holds once [`Self::sessions_to_revoke`] are revoked.
-    pub fn swept(&self) -> Vec<Swept> {
-        let pending = self.streams.iter().filter(|(_, stream)| stream.erasures.is_pending());
-        let swept = |(name, stream): (&Arc<str>, &Stream)| Swept {
-            name: Arc::clone(name),
-            feed: stream.feed,
-            version: stream.erasures.version,
-        };
-        pending.map(swept).collect()
-    }
-
-    /// The offsets that retention has removed from a stream, but that sessions will still deliver. Walks all sessions.
-    pub fn queued_before_head(&self, name: &str) -> BTreeSet<u64> {
-        let Some(stream) = self.streams.get(name) else { return BTreeSet::new() };
-        let mut offsets = BTreeSet::new();
-        for (.., queue) in self.queues() {
-            let own = queue.bodies().filter_map(address_of).filter(|address| address.feed == stream.feed);
-            offsets.extend(own.map(|at| at.position).filter(|offset| *offset < stream.head.messages));
-        }
-        offsets.retain(|offset| !stream.erasures.pending.contains(*offset));
-        offsets
     }
 }

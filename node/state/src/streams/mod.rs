@@ -1,11 +1,8 @@
 //! Streams: feeds with a name and a retention limit, which readers replay at their own pace.
 //!
 //! ```text
-//! syntax   names, and the filters `$reader/…` and `$stream/…`
 //! places   where readers are; the state has the places of persistent sessions
 //! erasure  erases messages, also from the queues of sessions
-//! tag      marks what a `$reader` has queued
-//! handler  applies a `StreamCommand`
 //! ```
 
 pub(crate) mod erasure;

@@ -8,9 +8,8 @@ use util::heap;
 
 use super::Stream;
 use crate::cow::CowMap;
-use crate::limits::STREAM_PAGE;
 use crate::syntax::{Start, StreamFilter};
-use crate::{Body, FeedId, Filled, Incarnation, NodeId, Size, State};
+use crate::{FeedId, Filled, Incarnation};
 
 /// The position of one subscription in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,37 +164,4 @@ fn remove<T: Clone>(map: &mut ByClient<T>, client: &str, key: &str) -> bool {
         map.remove(client);
     }
     was_there
-}
-
-impl State {
-    /// The places of persistent sessions in streams.
-    pub fn places(&self) -> &Places {
-        &self.sessions.places
-    }
-
-    /// The first offset of a stream that is in the session's queue: its place is ahead of what it has acknowledged.
-    pub fn first_queued_offset(&self, client: &str, feed: FeedId) -> Option<u64> {
-        self.sessions.session(client)?.queue.bodies().find_map(|body| match body {
-            Body::Stored { address, .. } if address.feed == feed => Some(address.position),
-            _ => None,
-        })
-    }
-
-    /// How much of a stream the session's queue can take now. It leaves half of the limits that `origin` sets to other
-    /// messages, so that reading a stream evicts nothing.
-    pub fn stream_room(&self, client: &str, origin: NodeId) -> Option<Size> {
-        let session = self.sessions.session(client)?;
-        let (queued, limits) = (session.queue.in_memory(), self.cluster.queue_limits(origin).size());
-        let window = u64::from(session.receive_maximum());
-        let page = if self.cluster.pressure().memory { crate::limits::UNDER_PRESSURE } else { STREAM_PAGE };
-        let most = Size {
-            messages: (window + 2 * page.messages).min(limits.messages / 2).max(1),
-            bytes: (2 * STREAM_PAGE.bytes).min(limits.bytes / 2).max(1),
-        };
-        let room = most - queued;
-        // A command for each acknowledgement would cost more than the messages do.
-        let is_worthwhile = room.messages >= page.messages.min(most.messages.div_ceil(2)) && room.bytes > 0;
-        is_worthwhile
-            .then(|| Size { messages: room.messages.min(page.messages), bytes: room.bytes.min(page.bytes) })
-    }
 }

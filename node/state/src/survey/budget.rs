@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use accounting::{Owner, equal_share, water_level};
 
-use super::frozen::scaled;
 use super::ledger::{Account, Extent, Ledger};
 use super::{Backlog, Evictor, FrozenBacklogs};
-use crate::backlog::{FeedId, RecordSource, Size};
+use crate::backlog::scaled;
 use crate::limits::{OVER_SHARE_FEEDS_MAX, OVER_SHARE_NAME_BYTES_MAX, WhenFull};
+use crate::record::{FeedId, RecordSource, Size};
 use crate::{ConsumerId, OverShare};
 
 /// From this percentage of the budget on, a node measures the shares.

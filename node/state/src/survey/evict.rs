@@ -6,12 +6,11 @@ use std::io;
 use std::ops::Range;
 
 use super::Backlog;
-use super::frozen::scaled;
 use super::plan::target_in;
 use crate::backlog::cursors::Span;
-use crate::backlog::{Address, FeedId, Offset, RecordSource, Size};
+use crate::backlog::scaled;
 use crate::limits::QueueLimits;
-use crate::queues::is_expired;
+use crate::record::{Address, FeedId, Offset, RecordSource, Size, is_expired};
 
 /// Records that an [`Evictor`] remembers.
 const CACHED_MAX: usize = 65_536;

@@ -5,23 +5,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feeds;
-use crate::backlog::{Address, Body, FeedId, Offset, Size};
 use crate::cow::{CowMap, PREFETCHED_SESSIONS};
 use crate::queues::Queue;
+use crate::record::{Address, Body, FeedId, FeedRange, Offset, Size};
 use crate::sessions::Claimed;
 use crate::sessions::session::Session;
-use crate::{ConsumerId, State, Streams, WorkQueues};
-
-/// Consecutive positions of a feed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeedRange {
-    pub feed: FeedId,
-    pub positions: Range<u64>,
-}
+use crate::{ConsumerId, Streams, WorkQueues};
 
 /// The records that a state refers to. No later state refers to any other one below `next_offset`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,31 +94,6 @@ pub struct FrozenBacklogs {
     pub(crate) feeds: Feeds,
     pub(crate) streams: Streams,
     pub(crate) work_queues: WorkQueues,
-}
-
-impl State {
-    /// Clones some hundred `Arc`s, however large the state is.
-    pub fn freeze_backlogs(&self) -> FrozenBacklogs {
-        FrozenBacklogs {
-            claims: self.sessions.claims().clone(),
-            logins: self.sessions.logins().all().clone(),
-            groups: self.routing.shared.backlogs().clone(),
-            feeds: self.queues.feeds.clone(),
-            streams: self.routing.streams.clone(),
-            work_queues: self.routing.work_queues.clone(),
-        }
-    }
-
-    /// How many commands have erased messages at an operator's request. `None`: the feature level is too low.
-    pub fn erasures(&self) -> Option<u64> {
-        self.cluster.erases_on_disk().then_some(self.queues.feeds.erasures)
-    }
-
-    /// Two numbers that grow: when a message is stored, and when a cursor is opened, moved or closed.
-    pub fn backlog_changes(&self) -> (u64, u64) {
-        let counters = self.queues.feeds.counters;
-        (counters.next_offset, counters.version)
-    }
 }
 
 impl FrozenBacklogs {
@@ -244,9 +210,4 @@ pub(super) fn union_of_spans(mut spans: Vec<(FeedId, u64, u64)>) -> u64 {
 pub(crate) fn consumer(name: &Arc<str>, is_group: bool) -> ConsumerId {
     let name = Arc::clone(name);
     if is_group { ConsumerId::Group(name) } else { ConsumerId::Session(name) }
-}
-
-/// What is left of `part` if `whole` is cut down to `level`.
-pub(crate) fn scaled(part: u64, level: u64, whole: u64) -> u64 {
-    (u128::from(part) * u128::from(level.min(whole)) / u128::from(whole.max(1))) as u64
 }

@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use accounting::Owner;
 
-use super::frozen::{consumer, scaled};
-use super::{FeedRange, FrozenBacklogs, Needed};
-use crate::backlog::{Address, BY_TOPIC, Body, FeedId, Holes, RecordSource, Size};
+use super::frozen::consumer;
+use super::{FrozenBacklogs, Needed};
+use crate::backlog::{Holes, scaled};
 use crate::queues::Queue;
+use crate::record::{Address, BY_TOPIC, Body, FeedId, FeedRange, RecordSource, Size};
 use crate::sessions::logins::user_of;
 use crate::{ConsumerId, flow_of_queue};
 

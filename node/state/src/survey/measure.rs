@@ -1,4 +1,4 @@
-//! Measures the queued bytes of tenants and users on a frozen state, to correct the estimates of `quotas/backlog.rs`.
+//! Measures the queued bytes of tenants and users on a frozen state, to correct the estimates of `routing/usage.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -8,12 +8,12 @@ use accounting::Owner;
 use smallvec::SmallVec;
 
 use super::FrozenBacklogs;
-use crate::backlog::{Address, Body, FeedId, Size};
 use crate::cluster::settings::tenants::Tenants;
 use crate::queues::Queue;
-use crate::quotas::backlog::QueuedBytes;
+use crate::record::{Address, Body, FeedId, Size};
+use crate::routing::usage::QueuedBytes;
 use crate::sessions::logins::user_of;
-use crate::{QuotaKey, QuotaScope, Resource, State, UsageReport};
+use crate::{QuotaKey, QuotaScope, Resource, UsageReport};
 
 /// Bounds the size of a report, and its time in `apply`. The longest user name fits. The largest corrections go first.
 const REPORT_BYTES_MAX: usize = 128 << 10;
@@ -22,25 +22,9 @@ const CORRECTION_BYTES: usize = 16;
 
 #[derive(Clone, Debug)]
 pub struct FrozenUsage {
-    backlogs: FrozenBacklogs,
-    tenants: Tenants,
-    estimates: QueuedBytes,
-}
-
-impl State {
-    /// Whether there is anything to measure.
-    pub fn has_measured_backlogs(&self) -> bool {
-        let settings = self.settings();
-        settings.tenant_count() > 0 || settings.has_backlog_quotas() || !self.routing.usage.queued.is_empty()
-    }
-
-    pub fn freeze_usage(&self) -> FrozenUsage {
-        FrozenUsage {
-            backlogs: self.freeze_backlogs(),
-            tenants: self.cluster.settings.tenants.clone(),
-            estimates: self.routing.usage.queued.clone(),
-        }
-    }
+    pub(super) backlogs: FrozenBacklogs,
+    pub(super) tenants: Tenants,
+    pub(super) estimates: QueuedBytes,
 }
 
 /// A message that is in several queues of a tenant or a user counts once.

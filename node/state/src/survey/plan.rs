@@ -5,21 +5,20 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use mqtt::topic::{Index, parse_share};
-use mqtt::{Message, QoS};
+use mqtt::QoS;
+use mqtt::topic::Index;
 use smallvec::SmallVec;
 
 use super::Evictor;
-use crate::backlog::cursors::{Cursors, Span};
+use crate::backlog::cursors::Span;
 use crate::backlog::feeds::Feeds;
-use crate::backlog::{Address, Advance, Body, FeedId, Filled, Offset, Record, RecordSource, Size, Target};
-use crate::limits::{GROUP_PAGE, LOAD_BYTES, SESSION_PAGE, UNDER_PRESSURE};
-use crate::queues::{Pending, Queue, is_expired};
-use crate::routing::subscribers::Sub;
-use crate::{ConsumerId, Holes, QueueSeq, State, StoredOptions, Stream};
+use crate::backlog::{Advance, Filled};
+use crate::limits::LOAD_BYTES;
+use crate::queues::{Pending, Queue};
+use crate::record::{Address, Body, FeedId, Offset, Record, RecordSource, Size, Target, is_expired};
+use crate::subscription::Sub;
+use crate::{ConsumerId, Holes, QueueSeq};
 
-/// A page walks all subscriptions and cursors of its session. It has a message for every so many, to amortize that.
-const WALKED_PER_MESSAGE: usize = 16;
 /// With fewer unread cursors, each page reads their heads again.
 const HEADS_KEPT_FROM: usize = 16;
 
@@ -28,9 +27,9 @@ const HEADS_KEPT_FROM: usize = 16;
 pub struct Backlog {
     pub(super) spans: Vec<Span>,
     /// Where each span began.
-    starts: Vec<Size>,
+    pub(super) starts: Vec<Size>,
     /// Subscriptions at QoS 0 that may add their identifier or Retain As Published to the copy of another one.
-    unqueued: Vec<(Box<str>, Sub)>,
+    pub(super) unqueued: Vec<(Box<str>, Sub)>,
     /// The queue in memory.
     pub(super) in_memory: Size,
     /// The part of it that limits do not evict before the stored messages.
@@ -73,80 +72,14 @@ struct PageSource<'a> {
     unqueued: Index<Sub>,
 }
 
-impl State {
-    /// `None`: the consumer has nothing in the store.
-    pub fn backlog(&self, consumer: &ConsumerId) -> Option<Backlog> {
-        let (feeds, clock_ms) = (&self.queues.feeds, self.cluster.clock_ms());
-        match consumer {
-            ConsumerId::Group(full) => {
-                Backlog::new(consumer, self.routing.shared.backlog(full)?, feeds, clock_ms)
-            }
-            ConsumerId::Session(client) => {
-                let session = self.sessions.session(client)?;
-                let mut backlog = Backlog::new(consumer, &session.queue, feeds, clock_ms)?;
-                let adds = |sub: &Sub| !sub.is_durable() && (sub.id != 0 || sub.options.retain_as_published);
-                let subs =
-                    session.subs().iter().filter(|(filter, sub)| adds(sub) && parse_share(filter).is_none());
-                backlog.unqueued = subs.map(|(filter, sub)| (filter.as_str().into(), *sub)).collect();
-                Some(backlog)
-            }
-            ConsumerId::Stream(name) => {
-                let Stream { feed, head, tail, ref holes, .. } = *self.streams().get(name)?;
-                let span = Span {
-                    feed,
-                    sub: Sub { options: StoredOptions::default(), id: 0 },
-                    next: head,
-                    end: tail,
-                };
-                Some(Backlog {
-                    holes: holes.clone(),
-                    ..Backlog::of_spans(consumer, vec![span], feed, clock_ms)
-                })
-            }
-            ConsumerId::WorkQueue(_) => None,
-        }
-    }
-
-    /// How much of its backlog the consumer should get now. `None`: it has none, or a page is still waiting.
-    pub fn fill_size(&self, consumer: &ConsumerId, is_memory_short: bool) -> Option<Size> {
-        let is_memory_short = is_memory_short || self.cluster.pressure().memory;
-        let (queue, page, in_flight) = match consumer {
-            ConsumerId::Group(full) => (self.routing.shared.backlog(full)?, GROUP_PAGE, 0),
-            ConsumerId::Session(client) => {
-                let session = self.sessions.session(client)?;
-                let walked = session.subs().len() + session.queue.cursors().map_or(0, Cursors::len);
-                let messages = SESSION_PAGE.messages.max((walked / WALKED_PER_MESSAGE) as u64);
-                (&session.queue, Size { messages, ..SESSION_PAGE }, session.receive_maximum().into())
-            }
-            ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => return None,
-        };
-        let ahead = queue.has_backlog().then(|| queue.ahead_of_backlog())?;
-        let (page, in_flight) = match consumer {
-            _ if !is_memory_short => (page, in_flight),
-            // Only a group's page has payloads.
-            ConsumerId::Group(_) => (UNDER_PRESSURE, 0),
-            _ => (Size { bytes: page.bytes, ..UNDER_PRESSURE }, 0),
-        };
-        // By bytes too: what is in a window cannot be evicted for the disk budget.
-        let has_room = ahead.messages < page.messages + in_flight && ahead.bytes < 2 * page.bytes;
-        has_room.then_some(page)
-    }
-
-    /// The queue of a persistent session, for operators.
-    pub fn queue_listing(&self, client: &str) -> Option<QueueListing> {
-        let queue = self.sessions.session(client)?.queue.clone();
-        Some(QueueListing { queue, backlog: self.backlog(&ConsumerId::Session(client.into())) })
-    }
-}
-
 impl Backlog {
-    fn new(consumer: &ConsumerId, queue: &Queue, feeds: &Feeds, clock_ms: u64) -> Option<Self> {
+    pub(super) fn new(consumer: &ConsumerId, queue: &Queue, feeds: &Feeds, clock_ms: u64) -> Option<Self> {
         let cursors = queue.cursors()?;
         let backlog = Self::of_spans(consumer, cursors.spans(feeds).collect(), cursors.version(), clock_ms);
         Some(Self { in_memory: queue.in_memory(), protected: queue.protected(), ..backlog })
     }
 
-    fn of_spans(consumer: &ConsumerId, spans: Vec<Span>, version: u64, clock_ms: u64) -> Self {
+    pub(super) fn of_spans(consumer: &ConsumerId, spans: Vec<Span>, version: u64, clock_ms: u64) -> Self {
         let consumer = consumer.clone();
         Self {
             starts: spans.iter().map(|span| span.next).collect(),
@@ -335,42 +268,11 @@ pub(crate) fn target_in(record: &Record, feed: FeedId) -> io::Result<Target> {
     record.target(feed).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a record of another feed"))
 }
 
-impl Body {
-    pub(crate) fn expires_at_ms(&self) -> u64 {
-        match self {
-            Self::Inline(message) => message.expires_at_ms,
-            Self::Stored { expires_at_ms, .. } => *expires_at_ms,
-        }
-    }
-
-    pub fn size_bytes(&self) -> usize {
-        match self {
-            Self::Inline(message) => message.size_bytes(),
-            Self::Stored { size_bytes, .. } => *size_bytes as usize,
-        }
-    }
-
-    /// The message. May block.
-    ///
-    /// # Errors
-    /// See [`RecordSource::read`].
-    pub fn read(&self, source: &dyn RecordSource) -> io::Result<Arc<Message>> {
-        match self {
-            Self::Inline(message) => Ok(Arc::clone(message)),
-            Self::Stored { address, .. } => {
-                let records = source.read(address.feed, address.position..address.position + 1, 0)?;
-                let record = records.first().ok_or(io::ErrorKind::NotFound)?;
-                Ok(Arc::clone(&record.message))
-            }
-        }
-    }
-}
-
 /// The whole queue of a session at one moment.
 #[derive(Debug)]
 pub struct QueueListing {
-    queue: Queue,
-    backlog: Option<Backlog>,
+    pub(super) queue: Queue,
+    pub(super) backlog: Option<Backlog>,
 }
 
 impl QueueListing {

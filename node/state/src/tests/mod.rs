@@ -25,6 +25,7 @@ mod flow_queues;
 mod footprint;
 mod job_expiry;
 mod job_order;
+mod layers;
 mod listing;
 mod logins;
 mod memory;

@@ -9,8 +9,9 @@ use crate::backlog::feeds::Feeds;
 use crate::limits::{ONLINE_MAX, ONLINE_PAGE};
 use crate::routing::Routing;
 use crate::routing::index::Matches;
-use crate::routing::subscribers::{Hit, Sub, Subscribers, hits, per_session};
+use crate::routing::subscribers::{Hit, Subscribers, hits, per_session};
 use crate::sessions::Sessions;
+use crate::subscription::Sub;
 use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId, StoredOptions};
 
 /// Few enough that a publish moves them cheaply.

@@ -2,71 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::backlog::feeds::Feeds;
 use crate::limits::{DEAD_HOLES_MAX, EXPIRED_RUNS_MAX};
+use crate::record::Failure;
 use crate::{FeedId, Gap, Holes, Size, Unchanged};
-
-/// Why an attempt at a job has failed. New ones go to the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FailureReason {
-    /// The worker answered with this reason code.
-    Rejected(u8),
-    /// The worker did not acknowledge it in time.
-    Timeout,
-    /// The worker's connection or its node ended.
-    Disconnected,
-    /// It exceeds the worker's Maximum Packet Size.
-    TooLarge,
-    /// Its Message Expiry Interval passed. There is no further attempt.
-    Expired,
-    /// A flow could not evaluate it or deliver its rows. The message has the details.
-    Flow,
-    /// The worker answered `retry`, or `fail`, after which there is no further attempt.
-    Worker { text: Arc<str>, is_final: bool },
-}
-
-impl FailureReason {
-    /// The identifier in the API.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Rejected(_) => "rejected",
-            Self::Timeout => "ack_timeout",
-            Self::Disconnected => "disconnected",
-            Self::TooLarge => "too_large",
-            Self::Expired => "expired",
-            Self::Flow => "flow_failed",
-            Self::Worker { .. } => "failed",
-        }
-    }
-
-    /// The reason that the worker gave, if any.
-    pub fn detail(&self) -> Option<&str> {
-        match self {
-            Self::Worker { text, .. } if !text.is_empty() => Some(text),
-            _ => None,
-        }
-    }
-
-    pub(super) fn is_final(&self) -> bool {
-        matches!(self, Self::Expired | Self::Worker { is_final: true, .. })
-    }
-}
-
-/// What a dead letter says besides its message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    /// The `job-id` that workers saw.
-    pub job: u64,
-    /// The job's timestamp.
-    pub enqueued_ms: u64,
-    pub attempts: u32,
-    /// Of the last attempt.
-    pub reason: FailureReason,
-}
 
 /// A dead letter's id is its position in the feed.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -10,9 +10,9 @@ use std::str::FromStr;
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
-use super::JobId;
 use crate::SyntaxError;
 use crate::cow_set::CowSet;
+use crate::jobs::JobId;
 use crate::syntax::{local_to_sink, quoted};
 
 /// The part of a job that is its ordering key.

@@ -9,14 +9,11 @@
 //! schedule the jobs that are under way, and the nodes' credit
 //! keys     order per key
 //! dead     dead letters
-//! ids      the ids by which consumers deduplicate
 //! flows    the queues of flows
-//! handler  applies a `WorkCommand`
 //! ```
 
 pub(crate) mod dead;
 pub(crate) mod flows;
-pub(crate) mod ids;
 pub(crate) mod keys;
 pub(crate) mod queue;
 pub(crate) mod schedule;
@@ -28,21 +25,18 @@ use std::sync::Arc;
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
-use self::dead::FailureReason;
-use self::ids::IdRanges;
 use self::keys::OrderKey;
 use self::queue::WorkQueue;
+use crate::jobs::{JobId, Lease};
 use crate::limits::{
     JOB_ATTEMPTS_MAX, JOB_AVOIDANCE_MAX_MS, JOB_BACKOFF_MAX_MS, JOB_DELAY_MAX_MS, JOB_PREFETCH_MAX,
     ORDERED_JOB_BYTES, ORDERED_JOBS_MAX,
 };
+use crate::record::FailureReason;
 use crate::syntax::{
     QUEUE_PREFIX, SyntaxError, check_dedup_window, check_filters, local_to_sink, split_sink, worker_queue,
 };
-use crate::{Cluster, Effect, Epoch, FeedId, NodeId};
-
-/// The position of a job in the feed of its queue. Workers see [`IdRanges::job_id`] instead.
-pub type JobId = u64;
+use crate::{Cluster, Effect, FeedId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkQueueConfig {
@@ -166,14 +160,6 @@ pub struct Report {
     pub healthy_workers: Option<u32>,
 }
 
-/// One attempt at a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Lease {
-    pub job: JobId,
-    /// Counts from 1.
-    pub attempt: u32,
-}
-
 /// New variants go to the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobResult {
@@ -202,21 +188,6 @@ pub enum JobResult {
     DoneLate {
         size_bytes: u32,
     },
-}
-
-/// Jobs that are leased to a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assignment {
-    pub node: NodeId,
-    pub epoch: Epoch,
-    pub name: Arc<str>,
-    pub feed: FeedId,
-    pub leases: Vec<Lease>,
-    /// Those of them that may have crashed their workers, and so run alone.
-    pub isolated: Vec<JobId>,
-    pub ids: IdRanges,
-    /// Leases of this queue to this epoch so far, these included.
-    pub total: u64,
 }
 
 /// All work queues, by name.

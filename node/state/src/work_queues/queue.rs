@@ -7,14 +7,16 @@ use std::sync::Arc;
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
-use super::dead::{DeadLetters, FailureReason};
+use super::dead::DeadLetters;
 use super::flows::FlowState;
-use super::ids::IdRanges;
 use super::keys::{KeyHash, Keys};
 use super::schedule::{Holder, Schedule, ScheduleItem, Settled, Stage};
-use super::{Assignment, JobId, JobResult, Lease, QueueOptions, WorkQueueConfig};
+use super::{JobResult, QueueOptions, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
+use crate::jobs::ids::IdRanges;
+use crate::jobs::{Assignment, JobId, Lease};
 use crate::limits::{EXPIRED_RUNS_MAX, HANDED_OUT_MAX, JOBS_UNDER_WAY_MAX};
+use crate::record::FailureReason;
 use crate::{Cluster, Effect, Epoch, FeedId, FeedRange, Gap, Holes, NodeId, Size};
 
 /// Where an unfinished job is.
@@ -229,7 +231,7 @@ impl WorkQueue {
 
     /// Finishes the jobs before a place, for a reader that takes them in order and without leases. False if the place
     /// is not ahead.
-    pub(super) fn advance(&mut self, to: Size) -> bool {
+    pub(crate) fn advance(&mut self, to: Size) -> bool {
         let is_ahead = to.messages > self.next && !to.exceeds(self.tail);
         if is_ahead {
             let before = self.size();

@@ -5,9 +5,10 @@ use std::ops::{Bound, RangeBounds};
 
 use serde::{Deserialize, Serialize};
 
-use super::dead::FailureReason;
-use super::{JobId, JobResult, Lease, WorkQueueConfig};
+use super::{JobResult, WorkQueueConfig};
+use crate::jobs::{JobId, Lease};
 use crate::limits::{JOB_DEADLINE_SLACK_MS, JOB_INTERRUPTIONS_MAX, JOB_LEASE_MS};
+use crate::record::FailureReason;
 use crate::{Cluster, Epoch, NodeId};
 
 /// Crashes after which a job runs alone. Most single crashes have another cause, and isolation costs throughput.

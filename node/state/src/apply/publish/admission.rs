@@ -11,10 +11,10 @@ use crate::limits::{GROUP_IN_MEMORY, OFFLINE_CHECKED_MAX, OWNERS_CHECKED_MAX, SE
 use crate::queues::{Queue, QueueContext, Queues};
 use crate::retained::retained_owner;
 use crate::routing::index::Matches;
-use crate::routing::quota_owner;
 use crate::routing::shared::group::Group;
-use crate::routing::subscribers::{Sub, Subscribers};
+use crate::routing::subscribers::Subscribers;
 use crate::sessions::session::Session;
+use crate::subscription::Sub;
 use crate::{Delayed, NodeId, QuotaKey, Refusal, RefusalCause, Resource, RoutingView, Size};
 
 /// See [`State::precheck_publish`](crate::State::precheck_publish).
@@ -196,7 +196,7 @@ impl QueueCheck<'_> {
             if self.is_over_share(client)
                 && self.recipient(client, sub).is_some_and(|session| self.is_stored_for(session))
             {
-                return Err(RefusalCause::DiskBudget.with_owner(quota_owner(client, self.view.sessions)));
+                return Err(RefusalCause::DiskBudget.with_owner(self.view.sessions.quota_owner(client)));
             }
         }
         Ok(())
@@ -229,7 +229,7 @@ impl QueueCheck<'_> {
             return Err(RefusalCause::DiskBudget.into());
         }
         if self.is_at_limit(&session.queue) {
-            return Err(RefusalCause::QueueFull.with_owner(quota_owner(client, self.view.sessions)));
+            return Err(RefusalCause::QueueFull.with_owner(self.view.sessions.quota_owner(client)));
         }
         Ok(())
     }

@@ -7,11 +7,11 @@ use mqtt::{Publication, QoS, tenant};
 use super::destinations::MatchedSinks;
 use crate::limits::OWNERS_CHECKED_MAX;
 use crate::queues::Queue;
-use crate::quotas::backlog::BacklogUsage;
 use crate::routing::Routing;
 use crate::routing::index::Matches;
 use crate::routing::shared::group::Group;
 use crate::routing::subscribers::Subscribers;
+use crate::routing::usage::BacklogUsage;
 use crate::{QuotaKey, QuotaRefusal, QuotaScope, Resource, RoutingView, Size};
 
 /// A connected consumer with no more than this in its queue keeps up, and gets messages even at the quota.

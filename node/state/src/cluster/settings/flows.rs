@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Unchanged;
 use crate::cow::CowMap;
 use crate::limits::{FLOW_BYTES_MAX, FLOWS_BYTES_MAX, FLOWS_MAX};
+use crate::outcome::Unchanged;
 
 /// A flow as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,10 +26,10 @@ use self::scoped::GroupChange;
 use self::tenants::{TenantConfig, Tenants};
 use self::user_groups::{UserGroup, UserGroups};
 use self::users::UserBatch;
-use crate::Holding;
-use crate::Quotas;
 use crate::cow::CowMap;
 use crate::limits::{API_KEYS_MAX, BANS_LIFTED_PER_TICK, BANS_MAX, RULES_MAX, USERS_MAX};
+use crate::outcome::Unchanged;
+use crate::{Holding, Quotas};
 
 /// How long a ban lasts, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,28 +164,6 @@ pub enum Change {
     RemoveSchema {
         name: Arc<str>,
     },
-}
-
-/// Why a [`Change`] changed nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unchanged {
-    #[error("not found")]
-    NotFound,
-    /// The rules or the flow have another revision than expected.
-    #[error("modified concurrently; reload and try again")]
-    Conflict,
-    #[error("the maximum number has been reached")]
-    Full,
-    #[error("the name already exists")]
-    Exists,
-    /// Decided before the change is proposed.
-    #[error(
-        "the memory for sessions and subscriptions is exhausted: remove unused sessions, or raise \
-         limits.max_memory_bytes"
-    )]
-    NoMemory,
-    #[error("{0}")]
-    OverQuota(crate::QuotaExceeded),
 }
 
 /// Users, their groups, rules, bans, keys and flows.

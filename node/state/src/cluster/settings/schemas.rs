@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Settings, Unchanged};
+use super::Settings;
 use crate::limits::{SCHEMA_BYTES_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_MAX};
+use crate::outcome::Unchanged;
 
 /// Serialized descriptor sets, by name.
 pub type Schemas = BTreeMap<Arc<str>, Arc<[u8]>>;

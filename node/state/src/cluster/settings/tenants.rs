@@ -5,9 +5,10 @@ use std::sync::Arc;
 use mqtt::tenant::{self, Tenant};
 use serde::{Deserialize, Serialize};
 
-use super::{Settings, Unchanged};
+use super::Settings;
 use crate::cow::CowMap;
 use crate::limits::{TENANTS_MAX, USER_QUOTAS_MAX};
+use crate::outcome::Unchanged;
 use crate::{QuotaKey, QuotaScope, Quotas, Resource};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,11 +11,12 @@ use auth::{SubscriptionTemplate, TemplateValues, prepare};
 use mqtt::{Tenant, tenant};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Unchanged};
+use super::Change;
 use crate::cow::CowMap;
 use crate::limits::{
     GROUP_MEMBERS_MAX, GROUP_SUBSCRIPTIONS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, MEMBERSHIPS_MAX,
 };
+use crate::outcome::Unchanged;
 use crate::{Cluster, Maker, StoredOptions, Subscription};
 
 /// A group of users as the cluster stores it.

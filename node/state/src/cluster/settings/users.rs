@@ -7,9 +7,10 @@ use auth::scram::{Shape, Verifier};
 use util::heap;
 
 use super::local_names::LocalNames;
-use super::{Change, Settings, Unchanged};
+use super::{Change, Settings};
 use crate::cluster::Cluster;
 use crate::limits::{LEGACY_USERS_MAX, LOGIN_CANDIDATES_MAX, USERS_MAX};
+use crate::outcome::Unchanged;
 
 /// Users with their names, which are distinct.
 pub type UserBatch = Arc<[(Arc<str>, User)]>;

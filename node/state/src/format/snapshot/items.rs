@@ -17,13 +17,13 @@ use crate::backlog::feeds::{Counters, Feed};
 use crate::births::History;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cluster::wall_clocks::WallClocks;
+use crate::jobs::ids::IdSeed;
 use crate::queues::{BacklogItem, MessageItem};
 use crate::retained::Kept;
 use crate::retained::replay::Revision;
 use crate::routing::dedup::{RecordedId, TrackedSink};
 use crate::routing::shared::MemberCounts;
 use crate::sharing::GroupCursor;
-use crate::work_queues::ids::IdSeed;
 use crate::work_queues::keys::KeyHash;
 use crate::work_queues::schedule::ScheduleItem;
 use crate::{

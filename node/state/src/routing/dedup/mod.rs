@@ -15,14 +15,15 @@ use mqtt::Publication;
 use serde::{Deserialize, Serialize};
 
 use self::id::ScopedId;
-pub use self::id::message_id;
-pub(crate) use self::table::RecordedId;
 use self::table::{IdTable, Partition};
 use super::Routing;
 use super::sinks::Sink;
 use crate::cow_set::CowSet;
 use crate::limits::{DEDUP_BUDGET_DIVISOR, DEDUP_EXPIRED_PER_TICK, DEDUP_ID_BYTES, DEDUP_IDS_MAX};
-use crate::{Cluster, FeedId, State, Streams, WorkQueues};
+use crate::{Cluster, FeedId, Streams, WorkQueues};
+
+pub use self::id::message_id;
+pub(crate) use self::table::RecordedId;
 
 /// The clock lags by up to one tick. This keeps a window from ending early.
 const WINDOW_SLACK_MS: u64 = 250;
@@ -92,6 +93,10 @@ pub(crate) struct FrozenDedup {
 }
 
 impl Dedup {
+    pub(crate) fn totals(&self, feed: FeedId) -> DedupTotals {
+        self.sinks.get(&feed).map(|tracked| tracked.totals).unwrap_or_default()
+    }
+
     pub(crate) fn contains(&self, key: Key, cluster: &Cluster) -> bool {
         let at_ms = self.table.recorded_at(key.feed, key.id.digest);
         at_ms.is_some_and(|at_ms| is_within(Some(key.window_ms), at_ms, cluster))
@@ -198,12 +203,5 @@ impl Routing {
             window_ms: window_ms?,
             id: (*id.get_or_init(|| ScopedId::of(message, *user, *tenant)))?,
         })
-    }
-}
-
-impl State {
-    /// The counters of the stream or work queue with this feed.
-    pub fn dedup_totals(&self, feed: FeedId) -> DedupTotals {
-        self.routing.dedup.sinks.get(&feed).map(|tracked| tracked.totals).unwrap_or_default()
     }
 }

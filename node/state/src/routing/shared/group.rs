@@ -8,8 +8,8 @@ use smallvec::SmallVec;
 
 use crate::NodeId;
 use crate::cluster::nodes::{EpochId, Nodes};
-use crate::routing::subscribers::Sub;
 use crate::sharing::{Slot, key_of, key_of_node};
+use crate::subscription::Sub;
 
 /// A persistent member.
 #[derive(Debug)]

@@ -15,12 +15,12 @@ use self::group::Group;
 use self::offers::Offers;
 use super::Routing;
 use super::index::TopicIndex;
-use super::subscribers::Sub;
 use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
 use crate::cow::CowMap;
 use crate::limits::GROUP_IN_MEMORY;
 use crate::queues::{Entry, Queue, QueueContext, Queues};
+use crate::subscription::Sub;
 use crate::{
     Advance, Cluster, ConsumerId, DropReason, Dropped, Effect, NodeId, StoredOptions, Subscription,
     SubscriptionFlags,

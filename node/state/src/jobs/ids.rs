@@ -62,7 +62,7 @@ impl IdRanges {
     }
 
     /// The positions that may have this `job-id`.
-    pub(super) fn positions_of(&self, job_id: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn positions_of(&self, job_id: u64) -> impl Iterator<Item = u64> {
         let ranges = std::iter::once(Range::default()).chain(self.0.iter().copied());
         let positions =
             ranges.filter_map(move |range| job_id.checked_sub(range.first_job_id)?.checked_add(range.start));
@@ -84,7 +84,7 @@ impl IdRanges {
     }
 
     /// Assigns ids to a new position. Ranges that end before the `oldest` unfinished position are forgotten.
-    pub(super) fn append(&mut self, position: u64, oldest: u64, feed: FeedId, seed: IdSeed) {
+    pub(crate) fn append(&mut self, position: u64, oldest: u64, feed: FeedId, seed: IdSeed) {
         let IdSeed { seed: Some(seed), is_pristine } = seed else { return };
         let salt = seed.wrapping_add(feed.wrapping_mul(FEED_STEP));
         let job_id = position + if is_pristine { 0 } else { salt >> JOB_ID_SHIFT };

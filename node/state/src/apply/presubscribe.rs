@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::session::{LastClaim, Session};
-use super::view::SessionsView;
-use super::{Claimed, Sessions};
-use crate::apply::subscribe::SubscriptionHandler;
+use super::subscribe::SubscriptionHandler;
 use crate::context::Context;
 use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};
 use crate::queues::Queues;
 use crate::routing::Routing;
+use crate::sessions::session::{LastClaim, Session};
+use crate::sessions::view::SessionsView;
+use crate::sessions::{Claimed, Sessions};
 use crate::{Cluster, Effect, Maker, Outcome, Subscription, Unchanged};
 
 impl SubscriptionHandler<'_> {

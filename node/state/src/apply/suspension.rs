@@ -2,10 +2,9 @@
 //!
 //! A suspended member still keeps its group durable, so the group's messages wait as they would for an offline one.
 
-use super::view::SessionsView;
-use crate::apply::shared::Dispatcher;
-use crate::apply::subscribe::SubscriptionHandler;
-use crate::{Incarnation, Outcome, Subscription};
+use super::shared::Dispatcher;
+use super::subscribe::SubscriptionHandler;
+use crate::{Incarnation, Outcome};
 
 impl SubscriptionHandler<'_> {
     /// `Command::SuspendMember`. It never recreates a subscription that was removed since it was proposed.
@@ -31,15 +30,5 @@ impl SubscriptionHandler<'_> {
         self.sessions.update(client, |session| session.subs.insert(filter, sub));
         Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx).hand_out_to(client);
         Outcome::Ok
-    }
-}
-
-impl SessionsView<'_> {
-    /// The shared subscriptions in which a persistent session is suspended.
-    pub fn suspended_subscriptions(self, client: &str) -> Vec<Subscription> {
-        let Some(session) = self.sessions.session(client) else { return Vec::new() };
-        let shared = session.shared_filters().filter_map(|filter| Some((filter, session.subs.get(filter)?)));
-        let suspended = shared.filter(|(_, sub)| sub.options.flags.is_suspended());
-        suspended.map(|(filter, sub)| sub.with_filter(filter)).collect()
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use mqtt::tenant;
 
-use super::{QuotaKey, QuotaScope};
+use super::Routing;
 use crate::cow::CowMap;
-use crate::routing::Routing;
+use crate::quotas::{QuotaKey, QuotaScope};
 use crate::{Delayed, Outcome, Size, UserTotals};
 
 /// The replicated estimates of queued bytes, by scope: of every tenant, and of the users that have a backlog quota.
@@ -72,7 +72,7 @@ impl BacklogUsage {
         }
     }
 
-    pub(super) fn correct(&mut self, version: u64, corrections: &[(QuotaScope, Arc<str>, i64)]) -> Outcome {
+    pub(crate) fn correct(&mut self, version: u64, corrections: &[(QuotaScope, Arc<str>, i64)]) -> Outcome {
         if version != self.queued.version {
             return Outcome::Stale;
         }

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::State;
+use super::routing::RoutingView;
+use crate::Cluster;
+use crate::backlog::feeds::Feeds;
 use crate::cow::CowMap;
 use crate::limits::{DUE_VISITS_MAX, FAN_OUT_MAX};
+use crate::routing::Routing;
+use crate::sessions::Sessions;
 
 /// What a [`crate::Command::Sweep`] should name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,12 +34,15 @@ pub struct SweepCursor {
     migrated: usize,
 }
 
-impl State {
-    /// What the leader should sweep now: up to `max` clients whose will or expiry was due when the clock
-    /// showed `until_ms`, or whose owner's epoch has ended, and up to `max` filters with routes of ended
-    /// epochs. One call looks at a bounded part, and the cursor remembers where to continue: calls until
-    /// nothing is due cover everything. The list of clients ends with the one that reaches [`FAN_OUT_MAX`].
-    pub fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
+pub(crate) struct SweepView<'a> {
+    pub cluster: &'a Cluster,
+    pub routing: &'a Routing,
+    pub sessions: &'a Sessions,
+    pub feeds: &'a Feeds,
+}
+
+impl SweepView<'_> {
+    pub(crate) fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
         let mut due = Due::default();
         due.clients.extend(self.sessions.due(until_ms).take(max).cloned());
         due.more = due.clients.len() == max;
@@ -46,9 +53,11 @@ impl State {
             let found = |s| self.sessions.ended(s, &self.cluster.nodes).cloned();
             due.more |= !search(&mut cursor.claims, room, sizes, found, &mut due.clients);
         }
+        let Self { cluster, routing, sessions, feeds } = *self;
+        let view = RoutingView { cluster, routing, sessions, feeds };
         let mut fan_out = 0;
         let last = due.clients.iter().position(|client| {
-            fan_out += self.release_fan_out(client, |_| 0);
+            fan_out += view.release_fan_out(client, |_| 0);
             fan_out >= FAN_OUT_MAX
         });
         if let Some(last) = last {

@@ -1,24 +1,17 @@
-//! What tenants and users consume of their [`Quotas`](crate::Quotas). `node/accounting/DESIGN.md` has the design.
+//! Whose [`Quotas`](crate::Quotas) a request counts against, and the reports of usage. `node/accounting/DESIGN.md` has the
+//! design.
 //!
-//! ```text
-//! backlog  backlog bytes;  crate::survey::measure corrects the estimate
-//! rates    the publish rates that the nodes report, and each node's share of a rate quota
-//! ```
-//!
-//! `sessions/usage.rs` counts connections, sessions and subscriptions, and `routing/retained` counts retained bytes.
+//! Each part counts its own usage, and `view/usage.rs` sums it: `sessions/usage.rs` counts connections, sessions and
+//! subscriptions, `retained/` retained bytes, `routing/usage.rs` backlog bytes, and `cluster/rates.rs` publish rates.
 
-pub(crate) mod backlog;
-pub(crate) mod rates;
-
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use mqtt::tenant::split_name;
 use serde::{Deserialize, Serialize};
 
-use self::rates::PublishRates;
-use crate::context::Context;
-use crate::{Effect, Incarnation, Outcome, Resource, State, Usage};
+use crate::{Incarnation, Resource};
 
 /// Whose quota it is. The discriminant indexes tables that have one entry per scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -102,13 +95,6 @@ impl QuotaRefusal {
     pub fn key(&self) -> QuotaKey<'_> {
         QuotaKey { scope: self.exceeded.scope, name: &self.name }
     }
-
-    /// Has the proposing node count `count` refusals.
-    pub(crate) fn report(self, count: u64, effects: &mut Vec<Effect>) -> QuotaExceeded {
-        let exceeded = self.exceeded;
-        effects.push(Effect::OverQuota { refusal: self, count });
-        exceeded
-    }
 }
 
 /// Usage that `apply` cannot derive. New variants go to the end.
@@ -123,48 +109,12 @@ pub enum UsageReport {
     PublishRates(Arc<PublishRates>),
 }
 
-impl State {
-    pub fn tenant_usage(&self, name: &str) -> Usage {
-        self.usage(QuotaKey::tenant(name))
-    }
+/// The messages per second that one node accepts, by scope and name. Idle tenants and users are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishRates(pub [BTreeMap<Arc<str>, u64>; 2]);
 
-    /// `user` is a global name. Its queued bytes and its rate are measured only while it has that quota. A user without
-    /// a tenant and without quotas has no counters: its clients are walked, and their clean subscriptions are unknown.
-    pub fn user_usage(&self, user: &str) -> Usage {
-        self.usage(QuotaKey::user(user))
-    }
-
-    fn usage(&self, key: QuotaKey<'_>) -> Usage {
-        Usage {
-            retained_bytes: self.routing.retained.bytes_of(key),
-            backlog_bytes: self.routing.backlog_bytes(key),
-            publish_rate: self.reported_rates(key).map(|(_, rate)| rate).sum(),
-            ..self.sessions.usage_of(key, &self.cluster.nodes)
-        }
-    }
-
-    /// Approximate memory of a tenant's sessions, and of its retained and delayed messages.
-    pub fn tenant_charged_bytes(&self, name: &str) -> u64 {
-        let key = QuotaKey::tenant(name);
-        self.sessions.tenant_charged_bytes(name)
-            + self.routing.retained.bytes_of(key)
-            + self.routing.usage.delayed_bytes(key)
-    }
-
-    /// `Command::Usage`.
-    pub(crate) fn report_usage(&mut self, report: &UsageReport, cx: &Context) -> Outcome {
-        match report {
-            UsageReport::CleanSubscriptions { client, incarnation, count } => {
-                if self.sessions().reported_subscriptions(client, *incarnation).is_none() {
-                    return Outcome::Stale;
-                }
-                self.sessions.set_clean_subscriptions(client, *count);
-            }
-            UsageReport::Backlogs { version, corrections } => {
-                return self.routing.usage.correct(*version, corrections);
-            }
-            UsageReport::PublishRates(rates) => self.set_publish_rates(cx.origin, rates),
-        }
-        Outcome::Ok
+impl PublishRates {
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(BTreeMap::is_empty)
     }
 }

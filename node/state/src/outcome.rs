@@ -1,0 +1,89 @@
+//! What the proposer of a command learns.
+
+use crate::{DelayedId, Incarnation, Refusal};
+
+/// What the proposer of a command learns once its own node has applied it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Done.
+    Ok,
+    Claimed {
+        incarnation: Incarnation,
+        session_present: bool,
+    },
+    /// Of `Subscribe`: what became of each subscription.
+    Subscribed {
+        added: Vec<Added>,
+    },
+    /// Of `Unsubscribe`: per filter, whether it existed.
+    Unsubscribed {
+        existed: Vec<bool>,
+    },
+    /// Of `Publish`: how many sessions queued it. `duplicate`: the packet id was published before;
+    /// nothing was done.
+    Published {
+        matched: u32,
+        duplicate: bool,
+    },
+    /// Of `Forget`: whether the packet id was known.
+    Forgotten {
+        known: bool,
+    },
+    /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
+    Unchanged(Unchanged),
+    /// Of a publish or a new delayed message; nothing was done.
+    Refused(Refusal),
+    /// Of `Claim`: a quota has no room for it; nothing was done.
+    OverQuota(crate::QuotaExceeded),
+    /// Of `Claim`: an older connection stays; nothing was done.
+    Occupied(Conflict),
+    /// Of a new delayed message. `None`: the message was dropped because of the limits.
+    Delayed {
+        id: Option<DelayedId>,
+    },
+    /// Of `Stream`, `WorkQueue` and `Discard`: how many messages were removed or moved.
+    Counted(u64),
+    /// The client id has a newer owner; the sender must close its connection.
+    Stale,
+}
+
+/// What two conflicting connections have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conflict {
+    /// The client id.
+    ClientId,
+    /// The user and the kind of device.
+    Device,
+}
+
+/// What became of one subscription of a `Subscribe`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Added {
+    New,
+    /// The session had one to the same filter [MQTT-3.8.4-3].
+    Replaced,
+    /// The session has reached its limit.
+    Refused,
+}
+
+/// Why a command, such as a [`Change`](crate::Change), changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unchanged {
+    #[error("not found")]
+    NotFound,
+    /// The rules or the flow have another revision than expected.
+    #[error("modified concurrently; reload and try again")]
+    Conflict,
+    #[error("the maximum number has been reached")]
+    Full,
+    #[error("the name already exists")]
+    Exists,
+    /// Decided before the change is proposed.
+    #[error(
+        "the memory for sessions and subscriptions is exhausted: remove unused sessions, or raise \
+         limits.max_memory_bytes"
+    )]
+    NoMemory,
+    #[error("{0}")]
+    OverQuota(crate::QuotaExceeded),
+}
