@@ -147,7 +147,7 @@ mod tests {
             ("{ldap}{SSHA}Ixeqctr6CgfwWvR7qi44j5Xc9vMxMjM0NTY3OA==", "sha1"),
         ] {
             let hash: PasswordHash = text.parse().expect(text);
-            assert_eq!((hash.scheme(), hash.is_framework_format()), (scheme, true), "{text}");
+            assert_eq!(hash.scheme(), scheme, "{text}");
             assert!(hash.verifies(b"password"), "{text}");
             // PBKDF2 is slow with these parameters, and `hash.rs` tests its mismatches.
             assert!(scheme.starts_with("pbkdf2") || !hash.verifies(b"Password"), "{text}");

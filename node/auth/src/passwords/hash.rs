@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Parsed, decode_hex, parse};
-use super::frameworks::{self, scrypt_memory_kib};
+use super::frameworks::scrypt_memory_kib;
 use super::generated::is_well_formed;
 use super::memory::HASH_MEMORY;
 use super::{GeneratedPassword, HashScheme, SaltPosition};
@@ -183,16 +183,6 @@ impl PasswordHash {
         }
     }
 
-    /// Whether every release can read it. A node fails to decode a log entry with a hash that it cannot parse.
-    pub fn is_original_format(&self) -> bool {
-        ["$argon2id$", "$7$", "$6$"].iter().any(|prefix| self.0.starts_with(prefix))
-    }
-
-    /// Whether it has a prefix of Django or Spring Security that older releases cannot read.
-    pub fn is_framework_format(&self) -> bool {
-        frameworks::parse(&self.0).is_some()
-    }
-
     /// Only for storing it: with the hash, passwords can be guessed.
     pub fn expose(&self) -> &str {
         &self.0
@@ -244,7 +234,6 @@ mod tests {
         assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret") && !hash.verifies(b""));
         assert_eq!(hash.expose().parse::<PasswordHash>().as_ref(), Ok(&hash));
         assert_eq!(format!("{hash:?}"), "PasswordHash(argon2id, …)");
-        assert!(hash.is_original_format());
         assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&hash).unwrap()), Ok(hash));
     }
 
@@ -303,7 +292,7 @@ mod tests {
         ] {
             let hash: PasswordHash = text.parse().expect(text);
             assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret") && !hash.verifies(b""), "{text}");
-            assert_eq!((hash.scheme(), hash.is_original_format()), (scheme, false), "{text}");
+            assert_eq!(hash.scheme(), scheme, "{text}");
         }
     }
 

@@ -155,11 +155,6 @@ impl TopicPattern {
         self.levels.is_empty()
     }
 
-    /// Whether its first level is `$#` or `$+`.
-    pub(super) fn has_dollar_wildcard(&self) -> bool {
-        self.begins_with_a_wildcard() && self.text.starts_with('$')
-    }
-
     /// Whether it depends on the groups of the user.
     pub(super) fn names_groups(&self) -> bool {
         self.levels.contains(&Level::Group)

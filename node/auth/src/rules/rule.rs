@@ -199,13 +199,6 @@ impl Rule {
         self.topics.iter().any(TopicPattern::is_exact)
     }
 
-    /// Whether it uses `connect`, `exact`, `share`, `$#` or `$+`, which older releases cannot parse.
-    pub fn uses_extensions(&self) -> bool {
-        self.is_connect()
-            || self.share.is_some()
-            || self.topics.iter().any(|topic| topic.is_exact() || topic.has_dollar_wildcard())
-    }
-
     /// Whether its `share` condition holds. `group`: that of a shared subscription.
     pub(super) fn matches_share(&self, group: Option<&str>) -> bool {
         self.share.as_deref().is_none_or(|pattern| group.is_some_and(|group| glob(pattern, group)))
