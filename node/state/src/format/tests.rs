@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use util::fixture::{Item, first_format};
+use util::fixture::{Item, first_format, pinned};
 
 use super::fields::FieldError;
 use super::samples::samples;
@@ -27,12 +27,12 @@ fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
 /// Release 0.2 wrote this fixture.
 #[test]
 fn every_kind_of_format_1_is_read_and_written_unchanged() {
-    let pinned = first_format("commands.hex", &encoded_samples(release::V0_2));
-    for (name, bytes) in &pinned {
+    let released = first_format("commands.hex", &encoded_samples(release::V0_2));
+    for (name, bytes) in &released {
         assert_eq!(take_whole(bytes), Ok(sample(name)), "{name}");
     }
     for (kind, _) in v1::commands::DECODERS {
-        assert!(pinned.iter().any(|(_, bytes)| bytes.starts_with(kind)), "no sample of kind {kind:?}");
+        assert!(released.iter().any(|(_, bytes)| bytes.starts_with(kind)), "no sample of kind {kind:?}");
         assert!(!Command::KINDS.contains(&kind), "kind {kind:?} is reused");
     }
 }
@@ -50,7 +50,7 @@ fn fields_replace_the_sibling_kinds_from_release_0_3() {
     let before: BTreeSet<Item> = encoded_samples(release::V0_2).into_iter().collect();
     let mut changed = encoded_samples(release::V0_3);
     changed.retain(|item| !before.contains(item));
-    for (name, bytes) in first_format("../format-2/commands.hex", &changed) {
+    for (name, bytes) in pinned("format-2/commands.hex", &changed) {
         assert_eq!(take_whole(&bytes), Ok(sample(&name)), "{name}");
     }
     for (name, bytes) in encoded_samples(release::V0_3) {
