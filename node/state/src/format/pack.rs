@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commands::put;
 use super::fields::FieldError;
+use crate::release::UnreleasedLevel;
 use crate::{Command, Epoch, NodeId, Pack};
 
 /// First byte of an encoded pack.
@@ -18,6 +19,8 @@ pub enum PackError {
     UnknownCommand(u32),
     #[error(transparent)]
     Field(#[from] FieldError),
+    #[error(transparent)]
+    Unreleased(#[from] UnreleasedLevel),
     #[error("the pack is corrupt: {0}")]
     Damaged(#[from] postcard::Error),
     #[error("the pack is corrupt: {0} trailing bytes")]

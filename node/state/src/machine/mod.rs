@@ -25,6 +25,7 @@ use crate::context::Context;
 use crate::jobs::ids::IdSeed;
 use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
+use crate::release::check_released;
 use crate::routing::Routing;
 use crate::sessions::Sessions;
 use crate::sharing::SeededRandom;
@@ -90,7 +91,8 @@ impl State {
     /// changed nothing.
     ///
     /// # Errors
-    /// A command that came in chunks cannot be decoded by this build; the state must not be used any more.
+    /// A command that came in chunks cannot be decoded by this build, or the log is from a development build. The state
+    /// must not be used any more.
     pub fn apply(
         &mut self,
         index: LogIndex,
@@ -127,6 +129,7 @@ impl State {
         });
         *effects = cx.effects;
         applied?;
+        check_released(self.cluster.feature_level)?;
         if let Some(by_ms) = self.cluster.clock.settle(&self.cluster.nodes) {
             self.queues.set_clock(&self.cluster);
             effects.push(Effect::ClockAdvanced { by_ms });

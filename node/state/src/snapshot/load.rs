@@ -9,6 +9,7 @@ use super::claims;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::format::snapshot::{Decoder, Globals, Item, Meta, TombstonePage, corrupt, damaged};
 use crate::queues::{BacklogItem, QueueDecoder};
+use crate::release::check_released;
 use crate::routing::shared::MemberCounts;
 use crate::routing::sinks::Sink;
 use crate::work_queues::keys::KeyHash;
@@ -46,7 +47,10 @@ impl Loader {
     fn load(&mut self, item: Item<'_>) -> io::Result<()> {
         let State { cluster, routing, sessions, queues, .. } = &mut self.state;
         match item {
-            Item::Meta(meta) => self.meta(meta),
+            Item::Meta(meta) => {
+                check_released(meta.feature_level).map_err(|error| damaged(&error.to_string()))?;
+                self.meta(meta);
+            }
             Item::Nodes(nodes) => self.nodes(nodes)?,
             Item::Part(epoch_id, chunk) => self.part(epoch_id, chunk)?,
             Item::Globals(globals) => self.globals(*globals)?,

@@ -62,3 +62,16 @@ fn a_node_that_does_not_understand_the_level_is_kept_out_and_changes_nothing() {
     assert_eq!(rig.effects, [Effect::Outdated { node: 2, understood: OLD, used: NEW }]);
     assert!(bytes(&rig.state) == before, "its earlier epoch continues until its lease expires");
 }
+
+#[test]
+fn a_log_or_snapshot_at_a_level_between_releases_is_refused() {
+    for level in (5..=9).chain(11..=14) {
+        let mut rig = Rig::default();
+        up(&mut rig, 1, NEW);
+        let pack = rig.pack(1, vec![Command::Raise { level }]);
+        let error = release::UnreleasedLevel(level);
+        assert_eq!(rig.state.apply(100, TERM, &pack, &mut Vec::new()), Err(error.into()));
+        let loaded = State::read(&mut bytes(&rig.state).as_slice(), Arc::default());
+        assert_eq!(loaded.expect_err("refused").to_string(), error.to_string());
+    }
+}
