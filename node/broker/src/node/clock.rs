@@ -134,16 +134,6 @@ impl LocalNode {
         }
     }
 
-    /// Call this before a publish is proposed. Returns whether there are streams or work queues.
-    #[inline]
-    pub(crate) fn date_publish(&self) -> bool {
-        let has_sinks = self.state().has_sinks();
-        if has_sinks {
-            self.report_date();
-        }
-        has_sinks
-    }
-
     /// Reports this node's clocks. A restarted node learns from them how much time it has missed, and the cluster how
     /// long all nodes were down. Below the serving level it reports only the wall clock, which every release understands.
     pub(crate) fn report_wall_clock(&self) {

@@ -282,9 +282,9 @@ impl Subscriptions {
         let of_servers: Vec<_> = of_servers.collect();
         let tapped = self.observers.tap_for(event::SUBSCRIBED).is_some();
         let tapped = if tapped { subscriptions.clone() } else { Vec::new() };
-        if subscriptions.iter().any(|s| is_of_stream(&s.filter)) {
+        if subscriptions.iter().any(|s| is_of_stream(&s.filter)) && self.node.state().has_sinks() {
             // `ago:` counts from now.
-            self.node.date_publish();
+            self.node.report_date();
         }
         let command =
             Command::Subscribe { client, incarnation, subscriptions, start: start.unwrap_or_default() };
