@@ -215,9 +215,9 @@ impl Backlogs {
         spawn_until(stop, self.clone().run_flusher());
         spawn_until(stop, self.clone().run_collector());
         spawn_until(stop, self.clone().watch_damage());
-        // Membership changes depend on its verification and repair, also below the serving level.
+        // Membership changes depend on verification, repair and the report of missing records, also below the serving level.
         spawn_until(stop, Janitor::new(self.clone()).run());
-        spawn_when_serving(&self.node, stop, self.clone().report_pressure());
+        spawn_until(stop, self.clone().report_pressure());
         spawn_when_serving(&self.node, stop, Enforcer::new(self.clone()).run());
     }
 
@@ -241,11 +241,12 @@ impl Backlogs {
                 used >= if was_short { budget - budget / 20 } else { budget }
             };
             let memory_bytes = self.node.queue_memory.footprint_bytes();
-            let pressure = Pressure {
-                disk: is_short(self.store.disk_bytes(), disk_limit, reported.disk),
-                memory: is_short(memory_bytes, self.queue_budget.bytes(), reported.memory),
-                missing: self.stats().missing > 0,
-            };
+            let mut pressure = Pressure { missing: self.stats().missing > 0, ..Pressure::default() };
+            // Older releases react differently to a shortage. Those that can lack records understand that report.
+            if self.node.has_serving_level() {
+                pressure.disk = is_short(self.store.disk_bytes(), disk_limit, reported.disk);
+                pressure.memory = is_short(memory_bytes, self.queue_budget.bytes(), reported.memory);
+            }
             if pressure != reported {
                 // A new epoch reports again.
                 let _ = self.node.log.propose_and_wait(Command::Pressure(pressure)).await;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use state::FEATURE_LEVEL;
 use state::limits::CLOCK_STEP_MAX_MS;
 use state::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD};
+use state::{FEATURE_LEVEL, Outcome, Release, Subscription, WillFate};
 use tokio::sync::watch;
 
 use super::*;
@@ -106,6 +106,48 @@ async fn downtime_counts_once_whether_the_level_rises_before_or_after_the_clock_
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_below_the_serving_level_reports_missing_records() {
+    let mut bench = Bench::of_release(2, V0_1_THIRD).await;
+    bench.node_mut(B).paused = true;
+    let client: Arc<str> = "offline".into();
+    let claim = Claim { expiry_s: u32::MAX, ..Claim::new(client.clone(), Claimant::client(1)) };
+    let Outcome::Claimed { incarnation, .. } = bench.outcome(A, Command::Claim(claim)).await else {
+        panic!("not claimed")
+    };
+    let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() }.into();
+    let subscriptions = vec![Subscription { filter: "t".into(), options, id: 0 }];
+    let message = mqtt::Message {
+        topic: "t".into(),
+        payload: b"stored".as_slice().into(),
+        properties: Box::default(),
+        qos: QoS::AtLeastOnce,
+        retain: false,
+        expires_at_ms: 0,
+        publisher: "publisher".into(),
+    };
+    for command in [
+        Command::Subscribe { client: client.clone(), incarnation, subscriptions, start: Start::default() },
+        Command::Release(Release::new(client, incarnation, WillFate::Discard)),
+        Command::Publish(Publish::new(Arc::new(message))),
+    ] {
+        bench.outcome(A, command).await;
+    }
+    // A snapshot has no messages, and B cannot reach A to fetch them.
+    bench.install(B, A);
+    bench.node_mut(B).paused = false;
+    bench.begin_epoch(B);
+    let (_stop, stopped) = watch::channel(false);
+    bench.broker(B).backlogs.spawn_tasks(&stopped);
+
+    let began = std::time::Instant::now();
+    while !bench.broker(A).state().cluster().pressure_of(B).missing {
+        assert!(began.elapsed() < Duration::from_secs(20), "B has not reported the missing record");
+        pass(&mut bench, TICK_MS).await;
+    }
+    assert!(!bench.broker(B).node.has_serving_level());
 }
 
 #[tokio::test]
