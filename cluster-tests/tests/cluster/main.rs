@@ -98,6 +98,7 @@ mod sessions;
 mod shared;
 mod shared_logins;
 mod sparkplug_apps;
+mod stale_api;
 mod start;
 mod status;
 mod streams;

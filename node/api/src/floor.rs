@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::extract::MatchedPath;
 use axum::http::request::Parts;
 use server::{Member, NEGOTIATING};
 
@@ -18,9 +17,7 @@ pub(super) async fn check(member: &Member, request: &Parts) -> Result<(), ApiErr
     if !member.is_below_floor() {
         return Ok(());
     }
-    let path = request.extensions.get::<MatchedPath>();
-    let route = path.and_then(|path| routes::find(&request.method, path.as_str()));
-    let needs_floor = route.is_some_and(|route| route.needs_floor);
+    let needs_floor = routes::of_request(request).is_some_and(|route| route.needs_floor);
     if !needs_floor || member.wait_for_floor(FLOOR_TIMEOUT).await {
         return Ok(());
     }

@@ -24,6 +24,7 @@ use util::env;
 use super::ErrorKind;
 use super::caller::{Admission, Caller, Credentials, Via};
 use super::error::ApiError;
+use super::fence::{self, Consistency};
 use super::members::member_of;
 use super::token::{AdminToken, TOKEN_NAME};
 use super::{floor, loading, mqtt, origin, page, routes};
@@ -82,7 +83,7 @@ pub(super) struct Guard {
 
 /// Passes a request on with its [`Caller`], or refuses it.
 pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
     // Browsers do not reach the socket.
     let over_tcp = !matches!(parts.extensions.get(), Some(Via::Socket { .. }));
     let page = match over_tcp.then(|| origin::other_member(&guard.node, &parts)).transpose() {
@@ -95,13 +96,7 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
     let mut response = if page.is_some() && origin::is_preflight(&parts) {
         origin::preflight()
     } else {
-        match guard.admit(&parts).await {
-            Ok(caller) => {
-                parts.extensions.insert(caller);
-                serve(&guard.node, parts, body, next).await
-            }
-            Err(refusal) => refusal.into_response(),
-        }
+        guard.handle(parts, body, next).await.unwrap_or_else(IntoResponse::into_response)
     };
     if let Some(page) = page {
         origin::allow(&mut response, page);
@@ -115,8 +110,6 @@ async fn serve(node: &Node, parts: Parts, body: Body, next: Next) -> Response {
     let Some((member, route)) = node.member().zip(route) else {
         return next.run(Request::from_parts(parts, body)).await;
     };
-    // Reads on a follower see what the cluster has acknowledged. Probes must not wait for the log.
-    member.broker.node.log.catch_up().await;
     if let Err(refusal) = floor::check(&member, &parts).await {
         return refusal.into_response();
     }
@@ -157,6 +150,45 @@ impl Guard {
         Self { access, node, guesses: Mutex::default(), refusals: Refusals::default() }
     }
 
+    /// Brings the state up to date first, because the caller's key is part of it.
+    async fn handle(&self, mut parts: Parts, body: Body, next: Next) -> Result<Response, ApiError> {
+        if self.needed(&parts).is_some_and(|needed| needed != Role::Viewer) {
+            self.wait_for_keys().await?;
+        }
+        let route = routes::of_request(&parts);
+        let key = Credentials::of(&parts.headers).and_then(|credentials| self.find_key(&credentials));
+        let has_api_key = matches!(key, Some(Admission::Key { .. }));
+        let consistency = match route {
+            Some(route) => Consistency::establish(&self.node, route, has_api_key).await?,
+            None => Consistency::Unchecked,
+        };
+        let mut response = match (self.admit(&parts).await, route) {
+            // The key may be newer than this node's state, and clients discard one that gets 401.
+            (Err(refusal), Some(route))
+                if refusal.kind == ErrorKind::Unauthenticated
+                    && consistency == Consistency::MaybeStale
+                    && Credentials::of(&parts.headers).is_some() =>
+            {
+                fence::refusal(route).into_response()
+            }
+            (Err(refusal), _) => refusal.into_response(),
+            // The node has opened its data meanwhile.
+            (Ok(_), Some(route))
+                if consistency == Consistency::Unchecked
+                    && fence::needs_lease(route)
+                    && self.node.member().is_some() =>
+            {
+                fence::refusal(route).into_response()
+            }
+            (Ok(caller), _) => {
+                parts.extensions.insert(caller);
+                serve(&self.node, parts, body, next).await
+            }
+        };
+        consistency.mark(&mut response);
+        Ok(response)
+    }
+
     async fn admit(&self, request: &Parts) -> Result<Caller, ApiError> {
         let from = match request.extensions.get::<Via>() {
             Some(Via::Socket { uid }) => {
@@ -183,10 +215,6 @@ impl Guard {
             None if asks_who => Role::Viewer,
             None => return Ok(anonymous),
         };
-        if needed != Role::Viewer {
-            // A revoked key must not start a change, even if this node has not heard of the revocation yet.
-            self.wait_for_keys().await?;
-        }
         let Some(credentials) = Credentials::of(headers) else {
             let admitted = self.admit_anonymous(headers, anonymous.clone());
             return if asks_who { Ok(admitted.unwrap_or(anonymous)) } else { admitted };

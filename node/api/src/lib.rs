@@ -8,6 +8,7 @@
 mod caller;
 mod documents;
 mod error;
+mod fence;
 mod floor;
 mod guard;
 mod inquiry;
@@ -34,6 +35,7 @@ mod visitors;
 
 pub use caller::Via;
 pub use documents::*;
+pub use fence::STALE_HEADER;
 pub use guard::{Access, Hosts};
 pub use manual::{ManualFile, set_manual};
 pub use routes::router;

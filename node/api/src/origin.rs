@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use server::Node;
 
 use super::error::ApiError;
+use super::fence::STALE_HEADER;
 use super::guard::{forbidden, text};
 
 /// How long a browser may remember what [`preflight`] says, seconds.
@@ -85,6 +86,7 @@ pub(super) fn preflight() -> Response {
 /// Lets the page read the response.
 pub(super) fn allow(response: &mut Response, origin: HeaderValue) {
     response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, STALE_HEADER.into());
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Origin"));
 }
 

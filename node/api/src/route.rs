@@ -58,6 +58,11 @@ impl Route {
         Self { needs_floor: false, ..self }
     }
 
+    /// Whether it is part of the API proper, rather than a probe or the metrics.
+    pub fn is_versioned(&self) -> bool {
+        self.path.starts_with("/api/")
+    }
+
     /// Replaces the limit for bodies, [`MAX_BODY_BYTES`](super::routes::MAX_BODY_BYTES).
     pub fn max_body(self, bytes: usize) -> Self {
         Self { handler: self.handler.layer(DefaultBodyLimit::max(bytes)), ..self }

@@ -11,8 +11,8 @@ use mqtt::sparkplug::Topic;
 use session::tap::event;
 use state::limits::ONLINE_MAX;
 use state::{
-    BirthPosition, Command, Contents, DelayedChange, DropReason, Effect, Epoch, LogIndex, NodeId, Outcome,
-    Pack, PackError, State, StreamCommand, WorkCommand,
+    BirthPosition, Command, Contents, DelayedChange, DropReason, Effect, Epoch, JobResult, LogIndex, NodeId,
+    Outcome, Pack, PackError, State, StreamCommand, WorkCommand,
 };
 use util::env;
 
@@ -408,7 +408,10 @@ fn others_wait_for(command: &Command) -> bool {
         | Command::Drain { .. } => true,
         Command::Rebalance(command) => !matches!(command, state::RebalanceCommand::Report { .. }),
         Command::Stream(command) => !matches!(command, StreamCommand::Read(_) | StreamCommand::Finish(_)),
-        Command::WorkQueue(command) => !matches!(command, WorkCommand::Report(_)),
+        Command::WorkQueue(WorkCommand::Report(report)) => {
+            report.results.iter().any(|(_, result)| matches!(result, JobResult::DoneLate { .. }))
+        }
+        Command::WorkQueue(_) => true,
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
         // It may be part of any of them.
         Command::Part { last, .. } => *last,

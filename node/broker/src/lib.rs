@@ -148,8 +148,8 @@ impl Broker {
         let quotas = QuotaEnforcer::new(&node);
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
-        let queues = SessionQueues::new(&node, &acl, &gate, &backlogs, config.sharing.redeliver_refused);
-        let consumers = Consumers::new(&node, &gate, &backlogs);
+        let queues = SessionQueues::new(&node, &acl, &backlogs, config.sharing.redeliver_refused);
+        let consumers = Consumers::new(&node, &backlogs);
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
@@ -167,7 +167,7 @@ impl Broker {
             &fan_out,
         );
         let streams = Streams::new(&node, &acl, &backlogs);
-        let work_queues = WorkQueues::new(&node, &acl, &backlogs);
+        let work_queues = WorkQueues::new(&node, &gate, &acl, &backlogs);
         let sources = Sources::new(&node, &streams, &work_queues);
         let subscriptions =
             Subscriptions::new(&node, &gate, &acl, &admission, &quotas, &observers, &index, &queues, sources);

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use cluster::raft::scoped;
 use mqtt::ReasonCode;
-use session::Cause;
+use session::{Cause, Conn};
 use state::NodeId;
 use tokio::sync::watch;
 use util::env;
 
 use crate::Broker;
-use crate::deliver::retained::end_denied_replays;
+use crate::deliver::retained::{self, end_denied_replays};
 use crate::leader::LeaderDuties;
 use crate::lease::monitor::LeaseMonitor;
 use crate::node::LocalNode;
@@ -110,8 +110,17 @@ impl Broker {
     }
 
     pub(crate) fn check_lease(&self) {
-        let Self { gate, connect, publisher, queues, .. } = self;
-        LeaseMonitor { gate, connect, publisher, queues }.check();
+        let Self { gate, connect, publisher, .. } = self;
+        LeaseMonitor { gate, connect, publisher, resume: &|conn| self.resume_deliveries(conn) }.check();
+    }
+
+    /// Continues the deliveries that have waited for room in the connection, or for a fence.
+    pub(crate) fn resume_deliveries(&self, conn: &Arc<Conn>) {
+        if conn.is_persistent() {
+            self.queues.deliver_queued(conn);
+        }
+        retained::resume(&self.node, conn);
+        self.streams.resume(conn);
     }
 
     /// Called when the NodeUp of the expected epoch has been applied.

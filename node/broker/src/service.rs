@@ -1,6 +1,5 @@
 //! The broker as connections and forward streams see it. Each call goes to the component that handles it.
 
-use crate::deliver::retained;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -150,11 +149,7 @@ impl Service for Front {
     }
 
     fn wants_more(&self, conn: &Arc<Conn>) {
-        if conn.is_persistent() {
-            self.broker.queues.deliver_queued(conn);
-        }
-        retained::resume(&self.broker.node, conn);
-        self.broker.streams.resume(conn);
+        self.broker.resume_deliveries(conn);
         if !conn.is_persistent() {
             self.broker.shared.resume(conn);
         }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use api::keys::Me;
@@ -12,7 +12,7 @@ use auth::BadSetting;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use http::{Method, Request, StatusCode, header};
+use http::{HeaderMap, Method, Request, StatusCode, header};
 use mqtt::Tenant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -155,6 +155,7 @@ impl Api {
             let bytes = to_bytes(body, MAX_ANSWER_BYTES).await.map_err(|error| way.unreachable(&error))?;
             return Err(self.failure(way, parts.status, &bytes));
         }
+        warn_if_stale(way, path, &parts.headers);
         Ok(Download { body: body.into_data_stream(), from: way.endpoint.address().to_owned() })
     }
 
@@ -263,6 +264,7 @@ impl Api {
         let (client, request) = (way.client()?, way.request(method, path, body)?);
         let exchange = async {
             let response = client.request(request).await.map_err(|error| way.unreachable(&error))?;
+            warn_if_stale(way, path, response.headers());
             let status = response.status();
             let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES)
                 .await
@@ -273,6 +275,18 @@ impl Api {
             Ok(result) => result,
             Err(_) => Err(self.timed_out(way)),
         }
+    }
+}
+
+/// Warns once. The status of the cluster says so itself, and commands poll it while a node starts.
+fn warn_if_stale(node: &NodeEndpoint, path: &str, headers: &HeaderMap) {
+    static WARNED: Once = Once::new();
+    let is_status = path.starts_with("/api/v1/cluster") || path.starts_with("/api/v1/me");
+    if headers.contains_key(api::STALE_HEADER) && !is_status {
+        let address = node.endpoint.address();
+        WARNED.call_once(|| {
+            out::say(&format!("warning: {address} has no lease from a quorum, so its answer may be stale"));
+        });
     }
 }
 

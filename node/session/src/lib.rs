@@ -15,6 +15,7 @@ mod counters;
 mod deliver;
 mod durability;
 mod event;
+mod fence;
 mod handshake;
 mod inbound;
 mod limits;
@@ -47,6 +48,7 @@ pub use deliver::{
 };
 pub use durability::Durability;
 pub use event::{Direction, Event};
+pub use fence::{Fence, FenceSource};
 pub use handshake::{AuthStep, Handshake, LogIn};
 pub use inbound::{Flow, Inbound};
 pub use limits::Limits;

@@ -14,6 +14,19 @@ use util::env;
 
 use super::*;
 
+/// The fence of a node that is always current.
+pub fn fence() -> Fence {
+    struct Current;
+
+    impl FenceSource for Current {
+        fn is_current(&self) -> bool {
+            true
+        }
+    }
+
+    Fence::check(&Current).expect("it is current")
+}
+
 /// A call of the broker, as text.
 pub type Call = String;
 

@@ -27,6 +27,15 @@ With the query parameter `tenant`, a request is confined to that tenant, and use
 that do not list the parameter reject it. A key that is limited to a tenant implies it, and may use only the endpoints
 marked with † (`x-tenant-keys`).
 
+## Consistency
+
+A response reflects every change that had returned before the request was sent, on any node. A node that cannot confirm
+this with a quorum within 5 seconds answers 503.
+
+The endpoints marked with ‡ (`x-without-lease`) are served regardless, for troubleshooting and recovery. If their response
+may be stale, it has the header `Rookery-Stale: true`. Such a node cannot rule out that an API key was revoked, so it
+accepts keys only for those that need the `viewer` role. The Unix socket, `api.token` and single sign-on work for all.
+
 ## Pagination
 
 To get the next page of a listing, pass its `next` value as `cursor`; `next` is `null` on the last page. A page may be

@@ -100,6 +100,9 @@ fn describe(route: &Route, tag: &str, schemas: &mut Schemas) -> (String, Value) 
     if route.tenancy == Tenancy::Keys {
         operation["x-tenant-keys"] = json!(true);
     }
+    if !crate::fence::needs_lease(route) {
+        operation["x-without-lease"] = json!(true);
+    }
     if let Some(body) = described.body {
         operation["requestBody"] = body;
     }

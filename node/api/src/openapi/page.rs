@@ -35,8 +35,12 @@ fn page(document: &Value) -> String {
                 let (role, summary) = (text(&operation["x-role"]), text(&operation["summary"]));
                 let method = method.to_uppercase();
                 let mark = if operation["x-tenant-keys"] == true { " †" } else { "" };
-                let _ =
-                    writeln!(page, "| `{method} {path}` | {role}{mark} | {summary}{} |", query(operation));
+                let stale = if operation["x-without-lease"] == true { " ‡" } else { "" };
+                let _ = writeln!(
+                    page,
+                    "| `{method} {path}` | {role}{mark}{stale} | {summary}{} |",
+                    query(operation)
+                );
             }
         }
     }

@@ -31,8 +31,9 @@ pub(super) mod unreadable;
 use std::sync::{Arc, LazyLock};
 
 use auth::Role;
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, MatchedPath};
 use axum::http::Method;
+use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use axum::{Extension, Router};
 use server::Node;
@@ -585,6 +586,11 @@ pub(super) fn find(method: &Method, path: &str) -> Option<&'static Route> {
     let method = if *method == Method::HEAD { &Method::GET } else { method };
     let mut routes = ROUTES.iter().flat_map(|(_, routes)| routes);
     routes.find(|route| route.method == *method && route.path == path)
+}
+
+/// The route that a request has matched.
+pub(super) fn of_request(request: &Parts) -> Option<&'static Route> {
+    find(&request.method, request.extensions.get::<MatchedPath>()?.as_str())
 }
 
 /// The least role that a request needs; `None`: it needs no key. Unknown routes need an administrator.

@@ -19,7 +19,6 @@ use state::{
 use tokio::sync::Notify;
 
 use crate::backlog::Backlogs;
-use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
 /// Messages at QoS 0 that wait for a consumer. Further ones are dropped, as are those beyond its share of memory.
@@ -102,20 +101,14 @@ impl Link {
 /// The sessions that this node reads itself.
 pub struct Consumers {
     node: Arc<LocalNode>,
-    gate: Arc<LeaseGate>,
     backlogs: Arc<Backlogs>,
     /// By client id.
     links: Mutex<HashMap<Arc<str>, Arc<Link>>>,
 }
 
 impl Consumers {
-    pub(crate) fn new(node: &Arc<LocalNode>, gate: &Arc<LeaseGate>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
-        Arc::new(Self {
-            node: node.clone(),
-            gate: gate.clone(),
-            backlogs: backlogs.clone(),
-            links: Mutex::default(),
-        })
+    pub(crate) fn new(node: &Arc<LocalNode>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), backlogs: backlogs.clone(), links: Mutex::default() })
     }
 
     /// Takes over the session `client`, creating it if necessary, and reads its queue.
@@ -242,7 +235,6 @@ impl Consumer {
             }
             if !self.consumers.node.may_acknowledge() {
                 // Another node may own the session by now.
-                self.consumers.gate.note_lease_loss();
                 tokio::time::sleep(LEASE_POLL_INTERVAL).await;
                 continue;
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::{Message, QoS, ReasonCode};
-use session::{Cause, Conn};
+use session::{Cause, Conn, Fence};
 use state::{
     Command, ConsumerId, DeliveryPage, DeliveryStep, Loaded, Outcome, QueueSeq, QueuedDelivery,
     ReaderDelivery, reader_topic,
@@ -15,7 +15,6 @@ use super::suspension::Suspensions;
 use crate::access::Acl;
 use crate::access::delivery::LastStream;
 use crate::backlog::Backlogs;
-use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
 /// Queued deliveries that are read from the state at a time.
@@ -25,7 +24,6 @@ const PAGE: usize = 64;
 pub(crate) struct SessionQueues {
     node: Arc<LocalNode>,
     acl: Arc<Acl>,
-    gate: Arc<LeaseGate>,
     backlogs: Arc<Backlogs>,
     /// Whether a refused message of a shared subscription goes to another member.
     redeliver_refused: bool,
@@ -37,14 +35,12 @@ impl SessionQueues {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         acl: &Arc<Acl>,
-        gate: &Arc<LeaseGate>,
         backlogs: &Arc<Backlogs>,
         redeliver_refused: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             acl: acl.clone(),
-            gate: gate.clone(),
             backlogs: backlogs.clone(),
             redeliver_refused,
             progress: Progress::default(),
@@ -63,11 +59,8 @@ impl SessionQueues {
     /// Returns the position at which it has stopped, if that message has to be read from the store.
     fn deliver_with(self: &Arc<Self>, conn: &Arc<Conn>, loaded: &Loaded) -> Option<QueueSeq> {
         let (client, incarnation) = conn.claim()?;
-        if !self.node.may_acknowledge() {
-            // Another node may own the session by now. `deliver_all_queued` continues when the lease is back.
-            self.gate.note_lease_loss();
-            return None;
-        }
+        // Another node may own the session by now.
+        let fence = self.node.fence()?;
         let first = conn.queued().next_seq();
         let mut from = first;
         loop {
@@ -75,7 +68,7 @@ impl SessionQueues {
             if page.has_backlog && from == first {
                 self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
-            if !self.deliver_page(conn, &page) {
+            if !self.deliver_page(&fence, conn, &page) {
                 return None;
             }
             if page.needs_load {
@@ -112,11 +105,11 @@ impl SessionQueues {
     }
 
     /// Sends a page, and drops its expired messages when it is their turn. Returns whether there was room for all.
-    fn deliver_page(self: &Arc<Self>, conn: &Arc<Conn>, page: &DeliveryPage) -> bool {
+    fn deliver_page(self: &Arc<Self>, fence: &Fence, conn: &Arc<Conn>, page: &DeliveryPage) -> bool {
         let mut items = page.items.as_slice();
         for seq in &page.expired {
             let (before, after) = items.split_at(items.partition_point(|item| item.seq < *seq));
-            if !self.deliver_items(conn, before) {
+            if !self.deliver_items(fence, conn, before) {
                 return false;
             }
             if conn.queued().skip(*seq) {
@@ -127,18 +120,19 @@ impl SessionQueues {
             }
             items = after;
         }
-        self.deliver_items(conn, items)
+        self.deliver_items(fence, conn, items)
     }
 
     /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
-    fn deliver_items(self: &Arc<Self>, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
+    fn deliver_items(self: &Arc<Self>, fence: &Fence, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
         let (access, now_ms) = (self.acl.read_access(conn), self.node.clock.now_ms());
         let is_unrestricted = items.is_empty() || access.is_unrestricted();
         if is_unrestricted && items.iter().all(|item| item.reader.is_none()) {
-            return conn.queued().deliver(items, now_ms) == items.len();
+            return conn.queued().deliver(fence, items, now_ms) == items.len();
         }
         let _batch = session::WriteBatch::begin();
-        let send = |item: &QueuedDelivery| conn.queued().deliver(std::slice::from_ref(item), now_ms) == 1;
+        let send =
+            |item: &QueuedDelivery| conn.queued().deliver(fence, std::slice::from_ref(item), now_ms) == 1;
         let (mut last_stream, mut last_share) = (LastStream::default(), None::<(&str, bool)>);
         // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
         items.iter().all(|item| {
@@ -169,7 +163,7 @@ impl SessionQueues {
         })
     }
 
-    /// Continues what [`Self::deliver_queued`] held back while there was no lease.
+    /// As [`Self::deliver_queued`], for all persistent sessions of this node.
     pub(crate) fn deliver_all_queued(self: &Arc<Self>) {
         for conn in self.node.clients.persistent() {
             session::batch_writes(|| self.deliver_queued(&conn));

@@ -24,7 +24,8 @@ pub(crate) fn resume(node: &LocalNode, conn: &Arc<Conn>) {
 /// Must be called within a write batch, so that nothing is written under the state's lock. `visits`
 /// counts down the topics that may still be examined.
 pub(crate) fn send(node: &LocalNode, state: &State, conn: &Arc<Conn>, visits: &mut usize) {
-    conn.retained().send(node.clock.now_ms(), |replays, take| {
+    let Some(fence) = node.fence() else { return };
+    conn.retained().send(&fence, node.clock.now_ms(), |replays, take| {
         state.retained().resume(replays, conn.client(), visits, take)
     });
 }

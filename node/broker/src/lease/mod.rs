@@ -133,11 +133,10 @@ impl Outage {
         let _ = self.since_ms.compare_exchange(0, since_ms.max(1), Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Forgets the outage; if there still is no lease, a new one begins. Returns whether there was one.
-    fn reset(&self) -> bool {
-        let was_noticed = self.since_ms.swap(0, Ordering::AcqRel) != 0;
+    /// Forgets the outage; if there still is no lease, a new one begins.
+    fn reset(&self) {
+        self.since_ms.store(0, Ordering::Release);
         self.cut_off.store(false, Ordering::Release);
-        was_noticed
     }
 }
 
@@ -146,9 +145,8 @@ impl LeaseGate {
         Arc::new(Self { node: node.clone(), rules, outage: Outage::default(), regained: Notify::new() })
     }
 
-    /// Records that there is no lease. Callers that leave something undone because of that must call this, or
-    /// a loss between two checks would go unnoticed. Other nodes rely on the lease until it expires, so the
-    /// time counts from there, although a machine that was paused may notice its loss earlier.
+    /// Records that there is no lease. Other nodes rely on the lease until it expires, so the time counts from there,
+    /// although a machine that was paused may notice its loss earlier.
     pub(crate) fn note_lease_loss(&self) {
         let lost = Some(&self.node.lease).filter(|lease| !lease.is_valid());
         self.outage.notice(lost.map_or(0, |lease| lease.runs_out_ms()).max(env::boot_ms()));
@@ -200,6 +198,15 @@ impl LeaseGate {
     /// much is waiting already.
     pub(crate) fn try_defer(&self, bytes: usize, request: impl FnOnce(bool) + Send + 'static) -> bool {
         self.outage.push(bytes, Box::new(request)).is_ok()
+    }
+
+    /// Calls `request` with true as soon as it may be served, which is usually now, or with false if it has to be refused.
+    pub(crate) fn when_leased(&self, bytes: usize, request: impl FnOnce(bool) + Send + 'static) {
+        match self.check() {
+            LeaseCheck::Serve => request(true),
+            LeaseCheck::Wait => self.defer(bytes, request),
+            LeaseCheck::Refuse => request(false),
+        }
     }
 
     /// Called when this node has a lease again.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mqtt::ReasonCode;
-use session::{Cause, Minority, Reason};
+use session::{Cause, Conn, Minority, Reason};
 
 use super::{LeaseGate, NO_QUORUM};
 use crate::connect::ConnectHandler;
-use crate::deliver::queue::SessionQueues;
 use crate::publish::Publisher;
 
 /// One check of the lease, with the components that have requests waiting for it.
@@ -16,19 +15,21 @@ pub(crate) struct LeaseMonitor<'a> {
     pub gate: &'a LeaseGate,
     pub connect: &'a ConnectHandler,
     pub publisher: &'a Arc<Publisher>,
-    pub queues: &'a Arc<SessionQueues>,
+    /// Continues a connection's deliveries from the replicated state.
+    pub resume: &'a dyn Fn(&Arc<Conn>),
 }
 
 impl LeaseMonitor<'_> {
     pub fn check(&self) {
         let LeaseGate { node, rules, outage, .. } = self.gate;
         if node.may_acknowledge() {
-            let had_lapsed = outage.reset();
+            outage.reset();
             self.publisher.send_deferred_acks();
             self.gate.serve_deferred(true);
-            if had_lapsed {
-                // Deliveries were held back.
-                self.queues.deliver_all_queued();
+            if node.take_held_back() {
+                for conn in node.clients.all() {
+                    session::batch_writes(|| (self.resume)(&conn));
+                }
             }
             return;
         }

@@ -8,7 +8,7 @@ use cluster::raft::{Abandoned, Applied, Done, Persisted, Propose, StillNeeded};
 use state::{Command, LogIndex, Outcome, Unchanged};
 use tokio::sync::oneshot;
 
-/// How long [`Log::catch_up`] waits: without a quorum, reads must still be answered.
+/// How long [`Log::catch_up`] waits.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why an operator's change failed.
@@ -139,7 +139,8 @@ impl Log {
         }
     }
 
-    /// Completes when this node has applied what the leader had committed before the call, or after a timeout.
+    /// Completes when this node has applied what the leader had committed before the call, or after a timeout. What a
+    /// client or an operator sees needs [`LocalNode::confirm_current`](super::LocalNode::confirm_current) instead.
     pub async fn catch_up(&self) {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.lease.catch_up()).await;
     }

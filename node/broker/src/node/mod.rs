@@ -6,6 +6,7 @@ pub mod clients;
 pub mod clock;
 mod epoch;
 mod feature_level;
+mod fence;
 pub mod log;
 mod reseed;
 pub mod views;
@@ -81,6 +82,8 @@ pub struct LocalNode {
     /// Whether the cluster's clock includes the time that the cluster was down before this epoch, if it was.
     clock_known: AtomicBool,
     serving: feature_level::ServingLatch,
+    /// See [`Self::take_held_back`].
+    has_held_back: AtomicBool,
     /// The wall clock of the last `Command::Date`.
     dated_ms: AtomicU64,
     last_seed: reseed::LastSeed,
@@ -114,6 +117,7 @@ impl LocalNode {
             begun: Notify::new(),
             clock_known: AtomicBool::new(false),
             serving: feature_level::ServingLatch::default(),
+            has_held_back: AtomicBool::new(false),
             dated_ms: AtomicU64::new(0),
             last_seed: reseed::LastSeed::default(),
             stopping: AtomicBool::new(false),
@@ -180,11 +184,6 @@ impl LocalNode {
             (stays, key_of_node(*node ^ key), *node)
         });
         chosen == Some(self.me)
-    }
-
-    /// Whether this node may acknowledge what the cluster must not contradict.
-    pub fn may_acknowledge(&self) -> bool {
-        self.is_alive() && self.has_serving_level() && self.is_clock_known() && self.lease.is_valid()
     }
 
     /// Whether the log or the message store falls behind, so that publishers should be slowed down.

@@ -15,7 +15,7 @@ mod explain;
 pub(crate) mod fan_out;
 mod logged;
 pub mod operator;
-mod refusal;
+pub(crate) mod refusal;
 pub mod stamps;
 pub(crate) mod will;
 

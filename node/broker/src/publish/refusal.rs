@@ -47,7 +47,7 @@ fn audit_reason(cause: &RefusalCause) -> Option<&dyn Display> {
 
 /// Refuses a publish and counts that. At QoS 0 the client is not told; a 3.x client is told by closing its
 /// connection.
-pub(super) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
+pub(crate) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
     conn.context().counters.publish_refused(counter(cause));
     match (ticket, cause) {
         (Some(ticket), RefusalCause::Quota(quota)) => conn.acks().refuse_over_quota(ticket, quota),

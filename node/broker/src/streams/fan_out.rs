@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use mqtt::{Publication, SubOptions, Version};
-use session::{Copies, Delivery};
+use session::{Copies, Delivery, Fence};
 use state::{Record, reader_topic};
 use util::batch::{flush_writes, hold_writes};
 
@@ -88,6 +88,7 @@ impl Streams {
 /// One record on its way to the parked readers of one stream.
 struct LiveRecord<'a> {
     streams: &'a Streams,
+    fence: Fence,
     record: &'a Record,
     offset: u64,
     acl_version: u64,
@@ -107,7 +108,7 @@ struct Encoding<'a> {
 }
 
 impl<'a> LiveRecord<'a> {
-    /// `None`: the record was erased, or the stream of `listener` was removed.
+    /// `None`: the record was erased, the stream of `listener` was removed, or this node cannot rule that out.
     fn new(
         streams: &'a Streams,
         record: &'a Arc<Record>,
@@ -115,9 +116,11 @@ impl<'a> LiveRecord<'a> {
         acl_version: u64,
     ) -> Option<Self> {
         let offset = record.target(listener.feed)?.at.messages;
+        let fence = streams.node.fence()?;
         let placed = [(offset, record.clone())];
         (streams.count_sendable(&listener.reader.stream, listener.feed, &placed, &mut 0) > 0).then(|| Self {
             streams,
+            fence,
             record,
             offset,
             acl_version,
@@ -152,8 +155,8 @@ impl<'a> LiveRecord<'a> {
                 properties: if is_v5 { &self.properties } else { &[] },
                 ..message.borrow()
             };
-            if !conn.paced().send_shared(&delivery(publication, options, &id), &encoding.copies, self.now_ms)
-            {
+            let delivery = delivery(publication, options, &id);
+            if !conn.paced().send_shared(&self.fence, &delivery, &encoding.copies, self.now_ms) {
                 return false;
             }
         }

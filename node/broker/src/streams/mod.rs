@@ -166,7 +166,8 @@ impl Streams {
         Ok(removed)
     }
 
-    /// Reads up to `max` messages. No ACL applies, and expired messages are left out.
+    /// Reads up to `max` messages. No ACL applies, and expired messages are left out. The caller has confirmed that
+    /// this node is current.
     ///
     /// # Errors
     /// See [`SinkError`].
@@ -182,7 +183,6 @@ impl Streams {
             topic::valid_filter(filter, usize::MAX)
                 .map_err(|why| SyntaxError::Filter(filter.to_owned(), why))?;
         }
-        self.node.log.catch_up().await;
         let (stream, filter) = (self.get(name)?, filter.filter(|filter| *filter != "#"));
         check_reading(&stream, start, filter)?;
         let mut scanner = self.scanner(stream.feed, filter.map(Arc::from));
@@ -421,7 +421,14 @@ async fn declared(streams: &Streams, reader: &Reader) -> Option<Place> {
     let bounded = StreamFilter::parse(&reader.whole)?.ok().filter(|parsed| parsed.end.is_set());
     if bounded.is_some() && !reader.conn.is_persistent() {
         // Its SUBSCRIBE has not passed through the log, and its `end` must not come early on a node that lags.
-        Box::pin(streams.node.log.catch_up()).await;
+        let mut confirmed = Box::pin(streams.node.confirm_current());
+        while !reader.mailbox.lock().is_stopped {
+            tokio::select! {
+                biased;
+                () = &mut confirmed => break,
+                () = reader.wake.notified() => {}
+            }
+        }
     }
     let mut changes = streams.node.changes();
     while !reader.mailbox.lock().is_stopped {

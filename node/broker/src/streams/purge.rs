@@ -67,7 +67,6 @@ impl Streams {
     /// # Errors
     /// See [`SinkError`].
     pub async fn purge(&self, name: &str) -> Result<u64, SinkError> {
-        self.node.log.catch_up().await;
         let (name, feed) = (Arc::from(name), self.get(name)?.feed);
         let purge = StreamCommand::Purge { name, feed };
         let purged = self.node.change_sink(Command::Stream(purge)).await?;
@@ -115,7 +114,7 @@ impl Streams {
         name: &str,
         selector: &Selector,
     ) -> Result<(Purge<'_>, Range<u64>), SinkError> {
-        // Unlike `catch_up`, this fails rather than miss a message that another node has acknowledged.
+        // This fails rather than miss a message that another node has acknowledged.
         self.commit(Log::no_op()).await?;
         let stream = self.get(name)?;
         let mut scanner = self.scanner(stream.feed, selector.filter.clone());

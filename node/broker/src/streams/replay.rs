@@ -477,9 +477,8 @@ impl Replay {
 
     fn room(&self, qos: QoS) -> Option<Size> {
         let (node, conn) = (&self.streams.node, &self.reader.conn);
-        if conn.is_persistent() && !node.may_acknowledge() {
-            return None;
-        }
+        // Nothing is read that could not be sent.
+        node.fence()?;
         if self.is_queued(qos) {
             // The queue has its own flow control, but must wait for SUBACK too.
             let is_open = conn.paced().room_or_wait(QoS::AtMostOnce) > 0;
@@ -625,12 +624,16 @@ impl Replay {
             subscription_ids: ids(&id),
             share: None,
         };
-        while conn.paced().send(std::iter::once(delivery()), self.streams.node.clock.now_ms()) == 0
-            && !conn.is_closing()
-        {
+        while self.send_fenced(std::iter::once(delivery())).unwrap_or(0) == 0 && !conn.is_closing() {
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(PAUSE_MAX);
         }
+    }
+
+    /// Returns how many deliveries the client has taken. `None`: this node may have missed an erasure.
+    fn send_fenced<'m>(&self, deliveries: impl Iterator<Item = Delivery<'m>>) -> Option<usize> {
+        let node = &self.streams.node;
+        Some(self.reader.conn.paced().send(&node.fence()?, deliveries, node.clock.now_ms()))
     }
 
     /// Returns how many of the page's messages the client has taken.
@@ -662,7 +665,7 @@ impl Replay {
             end = sent + self.streams.count_sendable(stream, self.scanner.feed, unsent, &mut version);
             let deliveries =
                 publications[sent..end].iter().map(|publication| delivery(publication, options, &id));
-            let taken = conn.paced().send(deliveries, self.streams.node.clock.now_ms());
+            let Some(taken) = self.send_fenced(deliveries) else { return sent };
             sent += taken;
             if !may_hold || sent == end {
                 return sent;

@@ -27,6 +27,7 @@ use mqtt::{QoS, ReasonCode, Version, topic};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
 use state::{Added, Command, LogIndex, Outcome, Start, StoredOptions, Subscription, is_of_stream};
+use util::env;
 
 use self::index::IndexLock;
 use self::quota::CleanQuota;
@@ -112,7 +113,10 @@ impl Subscriptions {
         if self.node.refuses_writes() {
             return refuse_subscribe(conn, packet_id, ReasonCode::QuotaExceeded, items.len());
         }
-        match self.gate.check() {
+        let check = self.gate.check();
+        match check {
+            // The client may have its offset from a node that is ahead of this one.
+            LeaseCheck::Serve if items.iter().any(|item| self.sources.starts_ahead(item)) => {}
             LeaseCheck::Serve => return self.subscribe_now(conn, packet_id, subscription_id, items),
             // More filters go in batches, which wait for the log.
             _ if self.gate.serves_local_sessions()
@@ -133,7 +137,7 @@ impl Subscriptions {
         let stream_offset = items.first().and_then(|item| item.stream_offset).map(Box::<str>::from);
         let bytes = bytes + stream_offset.as_deref().map_or(0, str::len);
         let (this, waiting) = (self.clone(), conn.clone());
-        self.gate.defer(bytes, move |leased| {
+        let resume = move |leased: bool| {
             if leased {
                 let items: Vec<_> = owned
                     .iter()
@@ -147,6 +151,14 @@ impl Subscriptions {
             } else {
                 refuse_subscribe(&waiting, packet_id, ReasonCode::UnspecifiedError, owned.len());
             }
+        };
+        if check == LeaseCheck::Wait {
+            return self.gate.defer(bytes, resume);
+        }
+        let node = self.node.clone();
+        env::spawn_on(&self.node.runtime, async move {
+            node.log.catch_up().await;
+            session::batch_writes(|| resume(true));
         });
     }
 

@@ -61,6 +61,15 @@ impl Sources {
         }
     }
 
+    /// Whether the subscription starts at an offset that this node has not applied. The state must not be locked.
+    pub(super) fn starts_ahead(&self, item: &SubscribeItem<'_>) -> bool {
+        let Some(Ok(parsed)) = StreamFilter::parse(item.filter) else { return false };
+        let Some(Start::Offset(offset)) = parsed.start.or_else(|| item.stream_offset?.parse().ok()) else {
+            return false;
+        };
+        self.node.state().streams().get(parsed.name).is_some_and(|stream| offset > stream.tail.messages)
+    }
+
     /// Refuses a valid filter that could never deliver. The state must not be locked.
     pub(super) fn check(&self, item: &SubscribeItem<'_>) -> Result<(), Refusal> {
         let SubscribeItem { filter, options, stream_offset } = *item;

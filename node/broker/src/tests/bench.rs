@@ -135,6 +135,12 @@ impl Bench {
         Self::of_release(nodes, FEATURE_LEVEL).await
     }
 
+    /// As [`Bench::without_network`], but requests wait this long for a lease.
+    pub async fn patient_without_network(nodes: u64, patience_ms: u64) -> Self {
+        let forward = ForwardConfig { grace_ms: u64::MAX, ..ForwardConfig::default() };
+        Self::on(Network::of(0).await, nodes, patience_ms, forward, FEATURE_LEVEL).await
+    }
+
     /// As [`Bench::without_network`], but the nodes support only this feature level.
     pub async fn of_release(nodes: u64, level: u32) -> Self {
         let forward = ForwardConfig { grace_ms: u64::MAX, ..ForwardConfig::default() };

@@ -12,6 +12,7 @@ mod declared_down_but_alive;
 mod delayed;
 mod drops;
 mod epochs;
+mod fence;
 mod group_rules;
 mod instructions;
 mod late_claims;

@@ -8,7 +8,10 @@ use std::time::Duration;
 use mqtt::{ReasonCode, Version};
 use session::{AckTicket, Conn};
 use state::limits::{JOB_DELAY_MAX_MS, JOB_REASON_BYTES_MAX};
-use state::{FailureReason, WORKER_PREFIX, check_name, duration_ms, split_sink};
+use state::{FailureReason, RefusalCause, WORKER_PREFIX, check_name, duration_ms, split_sink};
+
+use crate::lease::LeaseGate;
+use crate::publish::refusal::refuse;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
@@ -85,13 +88,22 @@ pub(super) struct Receipt {
     pub conn: Arc<Conn>,
     /// `None` at QoS 0.
     pub ticket: Option<AckTicket>,
+    pub gate: Arc<LeaseGate>,
 }
 
 impl Receipt {
+    /// Waits for the lease: without one, the job may have gone to another worker. If the lease returns, the epoch has
+    /// survived with its jobs. Otherwise the connection has ended, or the answer is refused.
     pub(super) fn send(&self, code: ReasonCode) {
-        if let Some(ticket) = self.ticket {
-            self.conn.acks().acknowledge(ticket, code);
-        }
+        let Some(ticket) = self.ticket else { return };
+        let conn = self.conn.clone();
+        self.gate.when_leased(size_of::<Self>(), move |is_leased| {
+            if is_leased {
+                conn.acks().acknowledge(ticket, code);
+            } else {
+                refuse(&conn, Some(ticket), RefusalCause::NoLease);
+            }
+        });
     }
 
     /// An error would disconnect a 3.x client, which would then send the same answer again.

@@ -118,7 +118,6 @@ impl WorkQueues {
         from: u64,
         max: usize,
     ) -> Result<Vec<DeadLetter>, SinkError> {
-        self.node.log.catch_up().await;
         Ok(self.letters(&*self.get(name)?, from..u64::MAX, max, PAGE_BYTES).await?)
     }
 
@@ -134,7 +133,6 @@ impl WorkQueues {
     /// # Errors
     /// See [`SinkError`]. Some may have been redriven.
     pub async fn redrive(&self, name: &str, only: Option<u64>) -> Result<u64, SinkError> {
-        self.node.log.catch_up().await;
         // Jobs that fail again meanwhile are not redriven twice.
         let end = self.get(name)?.dead.ranges().last().map_or(0, |range| range.end);
         let (mut ids, mut count) = (only.map_or(0..end, |id| id..id.saturating_add(1)), 0);
@@ -163,7 +161,6 @@ impl WorkQueues {
     /// # Errors
     /// See [`SinkError`].
     pub async fn purge_dead(&self, name: &str, only: Option<u64>) -> Result<u64, SinkError> {
-        self.node.log.catch_up().await;
         let queue = self.get(name)?;
         let (feed, all) = (queue.feed, queue.dead.size());
         let only = match only {

@@ -24,6 +24,7 @@ use super::worker::WorkerSubscription;
 use super::worker_acl::{WorkerAcl, denial};
 use crate::access::Acl;
 use crate::backlog::Backlogs;
+use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 
 /// How often deadlines are checked, and the room of all workers is computed again.
@@ -71,6 +72,7 @@ pub(super) enum Event {
 
 pub(super) struct Dispatch {
     node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
     acl: Arc<Acl>,
     backlogs: Arc<Backlogs>,
     hand_out: HandOut,
@@ -81,20 +83,33 @@ pub(super) struct Dispatch {
 }
 
 impl Dispatch {
-    pub(super) fn new(node: &Arc<LocalNode>, acl: &Arc<Acl>, backlogs: &Arc<Backlogs>) -> Self {
+    pub(super) fn new(
+        node: &Arc<LocalNode>,
+        gate: &Arc<LeaseGate>,
+        acl: &Arc<Acl>,
+        backlogs: &Arc<Backlogs>,
+    ) -> Self {
         let hand_out = HandOut { node: node.clone(), acl: acl.clone(), backlogs: backlogs.clone() };
         let worker_acl = WorkerAcl::new(node, acl);
-        let (node, acl, backlogs) = (node.clone(), acl.clone(), backlogs.clone());
-        Self { node, acl, backlogs, hand_out, worker_acl, pools: BTreeMap::new(), dormant: BTreeMap::new() }
+        Self {
+            node: node.clone(),
+            gate: gate.clone(),
+            acl: acl.clone(),
+            backlogs: backlogs.clone(),
+            hand_out,
+            worker_acl,
+            pools: BTreeMap::new(),
+            dormant: BTreeMap::new(),
+        }
     }
 
     pub(super) async fn run(mut self, mut events: mpsc::UnboundedReceiver<Event>) {
         let (mut ticks, mut batch, mut is_review_due) = (env::ticks(REVIEW_INTERVAL), Vec::new(), false);
         loop {
-            let has_workers = !self.worker_acl.is_empty() || self.pools.values().any(Pool::has_workers);
+            let needs_review = !self.worker_acl.is_empty() || self.pools.values().any(Pool::needs_review);
             tokio::select! {
                 biased;
-                _ = ticks.tick(), if has_workers && !is_review_due => is_review_due = true,
+                _ = ticks.tick(), if needs_review && !is_review_due => is_review_due = true,
                 count = events.recv_many(&mut batch, EVENTS_AT_ONCE) => if count == 0 { return },
             }
             if is_review_due {
@@ -132,6 +147,9 @@ impl Dispatch {
             });
             drop(state);
             pool.review(now);
+            if self.gate.is_cut_off() {
+                pool.close_busy_workers();
+            }
         }
     }
 
@@ -157,7 +175,7 @@ impl Dispatch {
             }
             Event::Answered { answer, receipt, .. } => {
                 let unheld = match self.pools.values_mut().find(|pool| pool.name == answer.queue) {
-                    Some(pool) => pool.answer(&answer, receipt).err(),
+                    Some(pool) => pool.answer(&self.node, &answer, receipt).err(),
                     None => Some(receipt),
                 };
                 if let Some(receipt) = unheld {
@@ -269,16 +287,26 @@ impl Dispatch {
     }
 }
 
-fn propose(node: &LocalNode, Proposal { report, receipts, must_complete }: Proposal) {
+fn propose(node: &Arc<LocalNode>, Proposal { report, receipts, is_late }: Proposal) {
     let command = WorkCommand::Report(report);
+    let origin = node.clone();
     let done = move |applied: Result<Applied, Abandoned>| {
-        let code = match applied.map(|applied| applied.outcome) {
-            Ok(Outcome::Counted(completed)) if completed > 0 || !must_complete => ReasonCode::Success,
-            Ok(_) => ReasonCode::NoMatchingSubscribers,
-            // The epoch has ended, and with it the connections.
-            Err(Abandoned) => return,
+        // Otherwise the epoch has ended, and with it the connections.
+        let Ok(applied) = applied else { return };
+        let code = match applied.outcome {
+            Outcome::Counted(completed) if completed > 0 || !is_late => ReasonCode::Success,
+            _ => ReasonCode::NoMatchingSubscribers,
         };
-        session::batch_writes(|| receipts.iter().for_each(|receipt| receipt.send(code)));
+        let send = move || session::batch_writes(|| receipts.iter().for_each(|receipt| receipt.send(code)));
+        if !is_late {
+            return send();
+        }
+        // The job may be leased to another node by now, which must not hand it out after this PUBACK.
+        origin.log.when_applied_everywhere(applied.at.index, move |epoch_is_current| {
+            if epoch_is_current {
+                send();
+            }
+        });
     };
     node.log.propose(Command::WorkQueue(command), Box::new(done));
 }

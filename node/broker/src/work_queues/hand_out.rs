@@ -32,6 +32,10 @@ pub(super) struct HandOut {
 
 impl HandOut {
     pub(super) async fn serve(&self, pool: &mut Pool) {
+        if !self.node.may_acknowledge() {
+            // The jobs wait for the next review.
+            return;
+        }
         let placed = pool.place();
         let mut rest = placed.as_slice();
         while let Some(first) = rest.first() {
@@ -61,6 +65,10 @@ impl HandOut {
 
     /// Sends a job, or returns what became of it instead.
     fn send(&self, pool: &Pool, placed: Placed, record: &Record, now_ms: u64) -> Result<(), JobResult> {
+        let fence = self.node.fence().ok_or(RETURNED)?;
+        if !pool.is_runnable(&self.node, placed.job.lease) {
+            return Err(RETURNED);
+        }
         if (1..=now_ms).contains(&record.message.expires_at_ms) {
             return Err(JobResult::Failed(FailureReason::Expired));
         }
@@ -81,8 +89,14 @@ impl HandOut {
                 format!("{WORKER_PREFIX}{}/{job_id}/{}/{}", pool.name, lease.attempt, message.topic).into();
         }
         let ticket = JobTicket { feed: pool.feed, job: lease.job, serial: placed.serial };
-        let sent =
-            worker.conn.paced().send_job(&message, subscription.qos, ids(&subscription.id), ticket, now_ms);
+        let sent = worker.conn.paced().send_job(
+            &fence,
+            &message,
+            subscription.qos,
+            ids(&subscription.id),
+            ticket,
+            now_ms,
+        );
         sent.map_err(|why| match why {
             JobNotSent::TooLarge => JobResult::Failed(FailureReason::TooLarge),
             JobNotSent::NoRoom => RETURNED,

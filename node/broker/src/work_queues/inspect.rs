@@ -40,7 +40,6 @@ impl WorkQueues {
     /// # Errors
     /// See [`SinkError`].
     pub async fn jobs(&self, name: &str, from: JobId, max: usize) -> Result<JobPage, SinkError> {
-        self.node.log.catch_up().await;
         self.page(name, |queue| queue.unfinished(from).take(max).collect()).await
     }
 
@@ -49,7 +48,6 @@ impl WorkQueues {
     /// # Errors
     /// See [`SinkError`].
     pub async fn job(&self, name: &str, id: u64) -> Result<Job, SinkError> {
-        self.node.log.catch_up().await;
         let mut page = self.page(name, |queue| queue.position_of(id).into_iter().collect()).await?;
         Ok(page.jobs.pop().ok_or(Unchanged::NotFound)?)
     }

@@ -49,6 +49,7 @@ use crate::SinkError;
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::backlog::oldest::OldestRecords;
+use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
 use state::DropReason;
@@ -80,6 +81,7 @@ pub struct WorkerInfo {
 
 pub struct WorkQueues {
     node: Arc<LocalNode>,
+    gate: Arc<LeaseGate>,
     backlogs: Arc<Backlogs>,
     /// Its length is bounded by the connections, their subscriptions, the jobs in flight and the charges for answers.
     events: mpsc::UnboundedSender<Event>,
@@ -93,14 +95,20 @@ pub struct WorkQueues {
 }
 
 impl WorkQueues {
-    pub(crate) fn new(node: &Arc<LocalNode>, acl: &Arc<Acl>, backlogs: &Arc<Backlogs>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        gate: &Arc<LeaseGate>,
+        acl: &Arc<Acl>,
+        backlogs: &Arc<Backlogs>,
+    ) -> Arc<Self> {
         let (events, receiver) = mpsc::unbounded_channel();
         Arc::new(Self {
             node: node.clone(),
+            gate: gate.clone(),
             backlogs: backlogs.clone(),
             events,
             uncharged_answers: Arc::new(Semaphore::new(UNCHARGED_ANSWERS)),
-            dispatch: Mutex::new(Some((Dispatch::new(node, acl, backlogs), receiver))),
+            dispatch: Mutex::new(Some((Dispatch::new(node, gate, acl, backlogs), receiver))),
             has_had_workers: AtomicBool::new(false),
             oldest: OldestRecords::default(),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
@@ -249,7 +257,7 @@ impl WorkQueues {
 
     /// Handles a PUBLISH below `$worker/`.
     pub(crate) fn answer(&self, conn: &Arc<Conn>, topic: &str, payload: &[u8], ticket: Option<AckTicket>) {
-        let receipt = Receipt { conn: conn.clone(), ticket };
+        let receipt = Receipt { conn: conn.clone(), ticket, gate: self.gate.clone() };
         let answer = match Answer::parse(topic, payload) {
             Ok(answer) => answer,
             Err(why) => {

@@ -8,7 +8,8 @@ use mqtt::ReasonCode;
 use session::{Cause, Conn, Ended, JobTicket, Reason};
 use state::limits::JOBS_UNDER_WAY_MAX;
 use state::{
-    Assignment, Epoch, FailureReason, FeedId, JobId, JobResult, Lease, QUEUE_PREFIX, Report, WorkQueueConfig,
+    Assignment, Epoch, FailureReason, FeedId, JobId, JobResult, Lease, QUEUE_PREFIX, Report, WorkQueue,
+    WorkQueueConfig,
 };
 use util::env::{self, Instant};
 
@@ -16,6 +17,8 @@ use super::WorkerInfo;
 use super::answer::{Answer, Receipt, Verb};
 use super::held::{Leased, RENEWAL_INTERVAL};
 use super::worker::{CrashLoop, Worker, WorkerSubscription};
+use crate::lease::NO_QUORUM;
+use crate::node::LocalNode;
 
 /// How long a job waits here for a suitable worker before other nodes get a chance.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -24,8 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Proposal {
     pub report: Report,
     pub receipts: Vec<Receipt>,
-    /// They succeed only if the report completes a job.
-    pub must_complete: bool,
+    /// It is a `done` for a job that its worker no longer holds, and succeeds only if it completes the job.
+    pub is_late: bool,
 }
 
 /// A job that has a worker, and has yet to be read and sent.
@@ -100,8 +103,9 @@ impl Pool {
         }
     }
 
-    pub(super) fn has_workers(&self) -> bool {
-        !self.workers.is_empty()
+    /// Jobs can outlast the last worker: a node without a lease does not place or return them.
+    pub(super) fn needs_review(&self) -> bool {
+        !self.workers.is_empty() || !self.waiting.is_empty()
     }
 
     fn ack_timeout(&self) -> Duration {
@@ -152,13 +156,39 @@ impl Pool {
     }
 
     /// Returns the receipt if the connection does not hold that job.
-    pub(super) fn answer(&mut self, answer: &Answer, receipt: Receipt) -> Result<(), Receipt> {
+    pub(super) fn answer(
+        &mut self,
+        node: &LocalNode,
+        answer: &Answer,
+        receipt: Receipt,
+    ) -> Result<(), Receipt> {
         let (conn, prefers_live) = (receipt.conn.id(), matches!(answer.verb, Verb::Extend(_)));
         let held = self.workers.get(&conn).map(|worker| &worker.held);
         let find = |only_live| held?.find(answer.job_id, answer.attempt, only_live);
         let Some(index) = find(prefers_live).or_else(|| find(false)) else { return Err(receipt) };
-        self.answer_at(conn, index, answer.verb.clone(), Some(receipt));
+        // An extension does not pass through the log, which may have purged the job or taken an earlier worker's `done`.
+        let is_lost = prefers_live
+            && held.is_some_and(|held| {
+                let lease = held.get(index).job.lease;
+                !self.queue_matches(node, |queue| queue.is_leased_to(lease, node.me, self.epoch))
+            });
+        if is_lost {
+            receipt.send(ReasonCode::NoMatchingSubscribers);
+        }
+        self.answer_at(conn, index, answer.verb.clone(), (!is_lost).then_some(receipt));
         Ok(())
+    }
+
+    /// Whether the job may be sent. The state may have changed since it was assigned.
+    pub(super) fn is_runnable(&self, node: &LocalNode, lease: Lease) -> bool {
+        self.queue_matches(node, |queue| {
+            queue.is_leased_to(lease, node.me, self.epoch) && !queue.is_completed(lease.job)
+        })
+    }
+
+    fn queue_matches(&self, node: &LocalNode, predicate: impl FnOnce(&WorkQueue) -> bool) -> bool {
+        let state = node.state();
+        state.work_queues().get(&self.name).is_some_and(|queue| queue.feed == self.feed && predicate(queue))
     }
 
     fn answer_at(&mut self, conn: u64, index: usize, verb: Verb, receipt: Option<Receipt>) {
@@ -393,7 +423,7 @@ impl Pool {
         let (room, healthy_workers) =
             if self.paused_until.is_some() { (0, 0) } else { (self.room(), self.healthy.min(2)) };
         let credit = self.assigned + room;
-        let proposal = |results, receipts, must_complete| Proposal {
+        let proposal = |results, receipts, is_late| Proposal {
             report: Report {
                 name: self.name.clone(),
                 feed: self.feed,
@@ -402,7 +432,7 @@ impl Pool {
                 healthy_workers: Some(healthy_workers),
             },
             receipts,
-            must_complete,
+            is_late,
         };
         // Each has a command of its own, whose outcome tells whether it was in time.
         let late = self.late.drain(..).map(|(result, receipt)| proposal(vec![result], vec![receipt], true));
@@ -424,6 +454,13 @@ impl Pool {
             if !only_implicit || worker.subscriptions.keys().any(|filter| filter.starts_with(QUEUE_PREFIX)) {
                 worker.conn.close(Cause::Server, Reason::new(ReasonCode::AdministrativeAction, why));
             }
+        }
+    }
+
+    /// Disconnects the workers that have jobs, because this node is cut off and other workers may have them by now.
+    pub(super) fn close_busy_workers(&self) {
+        for worker in self.workers.values().filter(|worker| worker.held.live() > 0) {
+            worker.conn.close(Cause::Server, Reason::new(ReasonCode::ServerShuttingDown, NO_QUORUM));
         }
     }
 

@@ -9,7 +9,7 @@ use state::{FeedId, JobId};
 use super::sender::{Outgoing, Sender};
 use super::{Copies, Delivery, record};
 use crate::outbound::{Outbound, packet_bytes};
-use crate::{Conn, Metric};
+use crate::{Conn, Fence, Metric};
 
 /// Identifies the delivery of a job until its worker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,14 +74,14 @@ impl PacedDeliveries<'_> {
 
     /// Sends messages in order while there is room, and returns how many it has taken. One that has expired or is too
     /// large is taken, and counted as dropped. For a persistent session, only at QoS 0.
-    pub fn send<'m>(self, deliveries: impl Iterator<Item = Delivery<'m>>, now_ms: u64) -> usize {
+    pub fn send<'m>(self, _: &Fence, deliveries: impl Iterator<Item = Delivery<'m>>, now_ms: u64) -> usize {
         self.conn.with_out(|out| {
             deliveries.take_while(|delivery| self.send_in(out, delivery, &Copies::default(), now_ms)).count()
         })
     }
 
     /// As [`Self::send`], for one message whose `copies` other clients share. Returns whether it was taken.
-    pub fn send_shared(self, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
+    pub fn send_shared(self, _: &Fence, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
         self.conn.with_out(|out| self.send_in(out, delivery, copies, now_ms))
     }
 
@@ -109,6 +109,7 @@ impl PacedDeliveries<'_> {
     /// See [`JobNotSent`].
     pub fn send_job(
         self,
+        _: &Fence,
         message: &Message,
         qos: QoS,
         subscription_ids: &[u32],

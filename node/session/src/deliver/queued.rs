@@ -9,7 +9,7 @@ use super::sender::{Outgoing, Sender};
 use super::window::{Awaits, packet_id_of};
 use super::{Copies, is_expired};
 use crate::outbound::{HEADER_BYTES, Outbound, packet_bytes};
-use crate::{Conn, Metric};
+use crate::{Conn, Fence, Metric};
 
 /// Sends a persistent session's queue to its client.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ impl QueuedDeliveries<'_> {
     /// skipped, so two threads may call this at once. If not all were taken,
     /// [`Service::wants_more`](crate::Service::wants_more) follows. `items` must begin at or below `next_seq`
     /// and include every unfinished position.
-    pub fn deliver(self, items: &[QueuedDelivery], now_ms: u64) -> usize {
+    pub fn deliver(self, _: &Fence, items: &[QueuedDelivery], now_ms: u64) -> usize {
         let conn = self.conn;
         if !conn.is_accepted() {
             return 0;

@@ -9,7 +9,7 @@ use state::{Replay, Replayed, Replays, Resumed};
 
 use super::{Copies, Delivered, Delivery, Sender, record};
 use crate::outbound::{Outbound, packet_bytes};
-use crate::{Conn, Limits};
+use crate::{Conn, Fence, Limits};
 
 /// Unsent bytes above which no retained messages are appended for now.
 const BACKLOG_BYTES: usize = 32 << 10;
@@ -59,7 +59,7 @@ impl RetainedDeliveries<'_> {
     ///
     /// [`RetainedView::resume`]: state::RetainedView::resume
     /// [`Service::wants_more`]: crate::Service::wants_more
-    pub fn send(self, now_ms: u64, resume: impl FnOnce(&mut Replays, Take<'_>) -> Resumed) {
+    pub fn send(self, _: &Fence, now_ms: u64, resume: impl FnOnce(&mut Replays, Take<'_>) -> Resumed) {
         let resumed = self.conn.with_out(|out| {
             let mut replays = out.take_replays()?;
             let resumed = resume(&mut replays, &mut |replayed| {
@@ -83,7 +83,8 @@ impl RetainedDeliveries<'_> {
     }
 
     /// Makes a delivery that was [`Delivered::TooEarly`], after the retained messages of its topic.
-    /// `catch_up` is [`RetainedView::catch_up`](state::RetainedView::catch_up).
+    /// `catch_up` is [`RetainedView::catch_up`](state::RetainedView::catch_up). It takes no [`Fence`]: the live
+    /// message cannot wait, and the retained one can neither be dropped nor follow it.
     pub fn deliver_after(
         self,
         delivery: &Delivery<'_>,

@@ -7,7 +7,7 @@ use mqtt::{Connect, Message, QoS, ReasonCode, SubOptions, Version, encode};
 use state::limits::REPLAY_VISITS_MAX;
 use state::{Command, NodeInfo, Pack, Publish, Replays, State};
 
-use crate::testing::{Harness, encoded, publication};
+use crate::testing::{Harness, encoded, fence, publication};
 use crate::{Cause, Copies, Delivered, Delivery, Limits, Take, batch_writes};
 
 const COUNT: usize = 3000;
@@ -46,7 +46,7 @@ fn send(h: &Harness, state: &State) {
     let resume = |replays: &mut Replays, take: Take<'_>| {
         state.retained().resume(replays, h.conn.client(), &mut visits, take)
     };
-    batch_writes(|| h.conn.retained().send(0, resume));
+    batch_writes(|| h.conn.retained().send(&fence(), 0, resume));
 }
 
 /// Attends to the connection if it was woken. Returns whether the broker was asked for more.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::dead::DeadLetters;
 use super::flows::FlowState;
 use super::keys::{KeyHash, Keys};
-use super::schedule::{Holder, Schedule, ScheduleItem, Settled, Stage};
+use super::schedule::{Holder, Job, Schedule, ScheduleItem, Settled, Stage};
 use super::{JobResult, QueueOptions, WorkQueueConfig};
 use crate::backlog::feeds::Feeds;
 use crate::jobs::ids::IdRanges;
@@ -174,6 +174,17 @@ impl WorkQueue {
             Stage::Leased(_) => JobState::InFlight,
         };
         Some(JobStatus { state, attempts: under_way.attempts, reason: under_way.reason.clone() })
+    }
+
+    /// Whether this attempt is still leased to this epoch of the node.
+    pub fn is_leased_to(&self, lease: Lease, node: NodeId, epoch: Epoch) -> bool {
+        let job = self.schedule.get(lease.job);
+        job.is_some_and(|job| job.stage == Stage::Leased((node, epoch)) && job.attempts == lease.attempt)
+    }
+
+    /// Whether an earlier attempt has completed the job, which only blocks its key until the current one ends.
+    pub fn is_completed(&self, job: JobId) -> bool {
+        self.schedule.get(job).is_some_and(Job::is_completed)
     }
 
     /// The unfinished job with this `job-id`.

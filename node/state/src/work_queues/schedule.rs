@@ -341,6 +341,10 @@ fn after(clock_ms: u64, delay_ms: u64) -> u64 {
 }
 
 impl Job {
+    pub(super) fn is_completed(&self) -> bool {
+        self.marks.done_bytes.is_some()
+    }
+
     /// Ends the lease without counting its attempt.
     fn put_back(&mut self, stage: Stage, until_ms: u64) -> Settled {
         (self.stage, self.until_ms, self.attempts) = (stage, until_ms, self.attempts - 1);

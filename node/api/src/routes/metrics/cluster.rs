@@ -302,8 +302,9 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge(
         "rookery_erasures_pending",
-        "Purges and removals of streams and queues whose messages may still be on this node's disk",
-        |c, to| to.set(c.member.raft.pending_erasures()),
+        "Purges and removals of streams and queues whose messages may still be on this node's disk; at least 1 \
+         without a lease, because the node may have missed one",
+        |c, to| to.set(c.member.raft.pending_erasures().max(u64::from(!c.member.broker.node.has_lease()))),
     ),
     Entry::gauge(
         "rookery_queue_memory_bytes",

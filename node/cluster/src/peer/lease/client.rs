@@ -176,15 +176,13 @@ impl Lease {
         self.min_applied.load(Ordering::Acquire)
     }
 
-    /// Completes when this node has applied everything that the leader had committed before the call, or when there is
-    /// no leader to ask. Best effort: the leader does not confirm its leadership with a quorum first.
-    pub async fn catch_up(&self) {
-        let Some(told) = self.reads.push() else { return };
+    /// Raft's ReadIndex: waits until this node has applied everything that was committed before the call. Returns false
+    /// if there is no leader to ask, or the stream to it ends first.
+    pub async fn catch_up(&self) -> bool {
+        let Some(told) = self.reads.push() else { return false };
         self.wake.notify_one();
-        if let Ok(committed) = told.await {
-            // It fails only when this node stops.
-            let _ = self.applied_watch().wait_for(|applied| *applied >= committed).await;
-        }
+        let Ok(committed) = told.await else { return false };
+        self.applied_watch().wait_for(|applied| *applied >= committed).await.is_ok()
     }
 
     /// Renews immediately. Call this when the leader has changed, or when this node's epoch has just begun.

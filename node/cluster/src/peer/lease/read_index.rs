@@ -16,6 +16,9 @@ struct Readers {
     /// Each with the id of the request that covers it.
     waiting: Vec<(u64, oneshot::Sender<LogIndex>)>,
     last_sent: u64,
+    /// There is no leader, and readers go ahead at once.
+    #[cfg(any(test, feature = "testing"))]
+    is_bypassed: bool,
 }
 
 impl ReadIndexRequests {
@@ -23,6 +26,10 @@ impl ReadIndexRequests {
     pub fn push(&self) -> Option<oneshot::Receiver<LogIndex>> {
         let mut readers = self.0.lock();
         let (sender, index) = oneshot::channel();
+        #[cfg(any(test, feature = "testing"))]
+        if readers.is_bypassed {
+            return sender.send(0).ok().map(|()| index);
+        }
         let request = readers.last_sent + 1;
         readers.is_served.then(|| readers.waiting.push((request, sender)))?;
         Some(index)
@@ -48,6 +55,11 @@ impl ReadIndexRequests {
             // The reader may have timed out.
             let _ = reader.send(answer.committed);
         }
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn bypass(&self) {
+        self.0.lock().is_bypassed = true;
     }
 
     /// The stream to the leader has ended, so no answer will come.

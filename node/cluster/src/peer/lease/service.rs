@@ -37,6 +37,7 @@ pub(super) struct Core {
     applied: watch::Receiver<LogIndex>,
     lead: Mutex<Option<Lead>>,
     round: Notify,
+    read_round: Notify,
     next_stream: AtomicU64,
 }
 
@@ -54,6 +55,8 @@ struct Renewer {
     node: NodeId,
     /// The stream's node waits for this index; 0: for nothing.
     want: LogIndex,
+    /// Its newest unanswered request for the commit index; 0: none. An answer covers the earlier ones too.
+    read_index: u64,
     to: mpsc::Sender<LeaseGrant>,
 }
 
@@ -86,6 +89,7 @@ impl Core {
             applied,
             lead: Mutex::new(None),
             round: Notify::new(),
+            read_round: Notify::new(),
             next_stream: AtomicU64::new(0),
         })
     }
@@ -99,7 +103,7 @@ impl Core {
         let (to, grants) = mpsc::channel(GRANT_QUEUE);
         // A node has one stream. An older one belongs to a dead connection that was not noticed yet.
         lead.streams.retain(|_, renewer| renewer.node != node);
-        lead.streams.insert(id, Renewer { node, want: 0, to });
+        lead.streams.insert(id, Renewer { node, want: 0, read_index: 0, to });
         Some((id, grants))
     }
 
@@ -116,13 +120,14 @@ impl Core {
         let Some(lead) = self.current(&mut guard, &view) else { return false };
         let Some(renewer) = lead.streams.get_mut(&stream) else { return false };
         renewer.want = request.want;
+        renewer.read_index = renewer.read_index.max(request.read_index);
+        // A request whose round has failed is tried again with the next renewal.
+        if renewer.read_index != 0 {
+            self.read_round.notify_one();
+        }
         let node = renewer.node;
         lead.table.report(node, request.epoch, request.applied);
         lead.advance(&view);
-        if request.read_index != 0 {
-            let read_index = Some(ReadIndex { id: request.read_index, committed: view.committed });
-            lead.send(stream, LeaseGrant { read_index, ..LeaseGrant::default() });
-        }
         if request.renewal != 0 {
             let renewal =
                 Renewal { node, epoch: request.epoch, applied: request.applied, arrived_ms: view.now_ms };
@@ -145,6 +150,7 @@ impl Core {
             _ = shutdown.wait_for(|stop| *stop) => {}
             () = self.look() => {}
             () = self.rounds() => {}
+            () = self.read_rounds() => {}
         }
         *self.lead.lock() = None;
     }
@@ -183,6 +189,31 @@ impl Core {
             for (node, epoch) in self.settle(term, &waiting, round) {
                 warn!("node {node:016x} epoch {epoch} has not renewed its lease: declared down");
                 self.host.propose_down(node, epoch, term);
+            }
+        }
+    }
+
+    /// Answers requests for the commit index once a quorum has confirmed this leader: one that was deposed would name
+    /// an index that is out of date. They have rounds of their own, because those of renewals wait for a heartbeat.
+    async fn read_rounds(&self) {
+        loop {
+            self.read_round.notified().await;
+            let Some((term, reads)) = self.lead.lock().as_ref().map(|lead| (lead.term, lead.reads())) else {
+                continue;
+            };
+            if reads.is_empty() || !self.host.term_applied() {
+                continue;
+            }
+            let committed = self.host.committed();
+            if tokio::time::timeout(ROUND_TIMEOUT, self.host.quorum_round()).await != Ok(true) {
+                continue;
+            }
+            let mut guard = self.lead.lock();
+            let view = self.view();
+            if let Some(lead) = self.current(&mut guard, &view).filter(|lead| lead.term == term) {
+                reads
+                    .into_iter()
+                    .for_each(|(stream, id)| lead.answer_read(stream, ReadIndex { id, committed }));
             }
         }
     }
@@ -281,6 +312,20 @@ impl Lead {
             }
             self.send(stream, LeaseGrant::default());
         }
+    }
+
+    /// The unanswered requests for the commit index, by stream.
+    fn reads(&self) -> Vec<(u64, u64)> {
+        let reads = self.streams.iter().map(|(stream, renewer)| (*stream, renewer.read_index));
+        reads.filter(|(_, id)| *id != 0).collect()
+    }
+
+    fn answer_read(&mut self, stream: u64, answer: ReadIndex) {
+        if let Some(renewer) = self.streams.get_mut(&stream).filter(|renewer| renewer.read_index == answer.id)
+        {
+            renewer.read_index = 0;
+        }
+        self.send(stream, LeaseGrant { read_index: Some(answer), ..LeaseGrant::default() });
     }
 
     /// Sends a grant, with what every grant says.

@@ -465,7 +465,7 @@ async fn a_reader_waits_for_the_commit_index_of_the_leader() {
     let lagging = cluster.lease(2);
     let mut reader = Box::pin(lagging.catch_up());
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut reader).await.is_err());
-    soon(cluster.lease(3).catch_up()).await;
+    assert!(soon(cluster.lease(3).catch_up()).await);
     cluster.apply(index, &[2]);
-    soon(reader).await;
+    assert!(soon(reader).await);
 }

@@ -5,7 +5,9 @@ use super::*;
 impl Lease {
     /// A lease that is not valid until [`Self::grant`].
     pub fn in_hand() -> Arc<Self> {
-        Self::new(PauseWitnesses::default())
+        let lease = Self::new(PauseWitnesses::default());
+        lease.reads.bypass();
+        lease
     }
 
     /// Makes the lease valid from now on.

@@ -1,0 +1,130 @@
+//! Keeps requests away from a node whose state may be stale. A route is linearizable unless it is listed here.
+
+use std::time::Duration;
+
+use auth::Role;
+use axum::http::{HeaderName, HeaderValue};
+use axum::response::Response;
+use server::Node;
+
+use super::ErrorKind;
+use super::error::ApiError;
+use super::route::Route;
+
+/// Marks the response of a node that could not confirm that its state is current.
+pub const STALE_HEADER: HeaderName = HeaderName::from_static("rookery-stale");
+/// How long a request waits for a lease and a leader. A failover is over by then.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request that is served either way waits for this node to catch up.
+const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(1);
+const METRICS: &str = "getMetrics";
+
+/// The operations that a node serves without a lease, besides those that need no role.
+const WITHOUT_LEASE: &[&str] = &[
+    // Diagnostics.
+    METRICS,
+    "getCluster",
+    "watchCluster",
+    "getHistory",
+    "getCa",
+    "listNodes",
+    "getNode",
+    "listListeners",
+    "listClients",
+    "getClient",
+    "listClientEvents",
+    "listFlows",
+    "getOpenApi",
+    "listTraces",
+    "startTrace",
+    "stopTrace",
+    "removeTrace",
+    "listTraceLines",
+    "getTraceText",
+    // This node's own settings.
+    "getConfig",
+    "reloadConfig",
+    "getLog",
+    "setLog",
+    "resetLog",
+    // Maintenance and recovery. The leader or the log decides about the changes.
+    "drainNode",
+    "undrainNode",
+    "initCluster",
+    "restoreCluster",
+    "addJoinToken",
+    "joinCluster",
+    "leaveCluster",
+    "forgetNode",
+    "transferLeader",
+];
+
+/// Whether a node without a lease refuses the route to every caller.
+pub(super) fn needs_lease(route: &Route) -> bool {
+    route.role.is_some() && !WITHOUT_LEASE.contains(&route.id)
+}
+
+/// What a request may assume about the replicated state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Consistency {
+    /// It includes every change that had returned when the request arrived.
+    Confirmed,
+    MaybeStale,
+    /// The node is in no cluster, or the route is a probe.
+    Unchecked,
+}
+
+impl Consistency {
+    /// Waits until the node is current, as far as the route needs that. `has_api_key`: the caller's credential is part of
+    /// the state, so a stale node cannot rule out its revocation.
+    ///
+    /// # Errors
+    /// The node may be stale, and may not serve this route to this caller then.
+    pub(super) async fn establish(node: &Node, route: &Route, has_api_key: bool) -> Result<Self, ApiError> {
+        let Some(member) = node.member() else { return Ok(Self::Unchecked) };
+        let local = &member.broker.node;
+        let is_privileged = route.role.is_some_and(|role| role != Role::Viewer);
+        if needs_lease(route) || (is_privileged && has_api_key) {
+            let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, local.confirm_current()).await;
+            return confirmed.map(|()| Self::Confirmed).map_err(|_| refusal(route));
+        }
+        // Scrapes and probes must not wait for the log.
+        let is_current = if route.id == METRICS {
+            local.has_lease()
+        } else if route.is_versioned() {
+            tokio::time::timeout(BEST_EFFORT_TIMEOUT, local.try_confirm_current()).await == Ok(true)
+        } else {
+            return Ok(Self::Unchecked);
+        };
+        Ok(if is_current { Self::Confirmed } else { Self::MaybeStale })
+    }
+
+    pub(super) fn mark(self, response: &mut Response) {
+        if self == Self::MaybeStale {
+            response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static("true"));
+        }
+    }
+}
+
+pub(super) fn refusal(route: &Route) -> ApiError {
+    let what = if needs_lease(route) {
+        "this node has no lease from a quorum, so its state may be stale; use another node, or see `rookery cluster status`"
+    } else {
+        "this node has no lease from a quorum, so it cannot verify an API key; use api.token, or on the node's machine \
+         --api unix:PATH (the path of api.socket)"
+    };
+    ApiError::new(ErrorKind::Unavailable, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::ROUTES;
+
+    #[test]
+    fn every_listed_operation_exists() {
+        for id in WITHOUT_LEASE {
+            assert!(ROUTES.iter().flat_map(|(_, routes)| routes).any(|route| route.id == *id), "{id}");
+        }
+    }
+}
