@@ -52,3 +52,43 @@ fn it_serves_only_diagnostics_and_says_that_they_may_be_stale() {
     });
     http::document(cut_api, "/api/v1/streams/chat/messages");
 }
+
+#[test]
+fn it_accepts_an_api_key_only_for_what_a_viewer_may_see() {
+    let mut cluster = Cluster::linked("");
+    let (healthy, cut) = (cluster.leader(), cluster.follower(&[]));
+    let (api, cut_api) = (cluster.api(healthy), cluster.api(cut));
+    let admin = |name: &str| json!({ "name": name, "role": "admin" }).to_string();
+    let leaked = http::json(http::post(api, "/api/v1/apikeys", &admin("leaked")));
+    let key = leaked["secret"].as_str().expect("a secret");
+    let status = |api, method, path: &str, body: &str| {
+        http::request_with_key(key, method, api, &format!("/api/v1/{path}"), body).expect("a response").0
+    };
+    let other = http::json(http::request_with_key(key, "POST", api, "/api/v1/apikeys", &admin("other")));
+
+    cluster.links().isolate(cut);
+    assert_eq!(status(api, "DELETE", "apikeys/leaked", ""), 200);
+    assert_eq!(status(cut_api, "GET", "cluster", ""), 200);
+    let other_key = other["secret"].as_str().expect("a secret");
+    let recent =
+        http::json(http::request_with_key(other_key, "POST", api, "/api/v1/apikeys", &admin("recent")));
+    let recent_key = recent["secret"].as_str().expect("a secret");
+    let unknown = http::request_with_key(recent_key, "GET", cut_api, "/api/v1/cluster", "");
+    assert_eq!(unknown.expect("a response").0, 503, "the key is valid, but the node cannot know");
+    let new_key = admin("afterwards");
+    let requests = [
+        ("POST", "apikeys", &*new_key),
+        ("POST", "cluster/token", "{}"),
+        ("GET", "backup", ""),
+        ("GET", "config", ""),
+    ];
+    thread::scope(|scope| {
+        for (method, path, body) in requests {
+            scope.spawn(move || assert_eq!(status(cut_api, method, path, body), 503, "{path}"));
+        }
+    });
+
+    cluster.links().heal();
+    cluster.node(cut).wait_ready();
+    assert_eq!(status(cut_api, "POST", "apikeys", &new_key), 401);
+}

@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mqtt::Tenant;
+use state::ApiCredential;
 
 use super::token::AdminToken;
 
@@ -91,6 +92,17 @@ impl Admission {
             Self::Unauthenticated | Self::Socket | Self::Open | Self::Token { .. } => None,
             Self::Identity(identity) => identity.tenant.as_ref(),
             Self::Key { tenant, .. } => tenant.as_ref(),
+        }
+    }
+
+    /// What `apply` checks again. `None`: the state has no part in this admission.
+    pub fn credential(&self) -> Option<ApiCredential> {
+        match self {
+            Self::Unauthenticated | Self::Socket | Self::Token { .. } | Self::Identity(_) => None,
+            Self::Open => Some(ApiCredential::NoKeys),
+            Self::Key { name, secret, .. } => {
+                Some(ApiCredential::Key { name: name.as_str().into(), revision: secret.revision() })
+            }
         }
     }
 

@@ -64,6 +64,7 @@ impl From<ChangeFailed> for ApiError {
                 | Unchanged::NoMemory
                 | Unchanged::OverQuota(_),
             ) => ErrorKind::Conflict,
+            ChangeFailed::Unchanged(Unchanged::Revoked) => ErrorKind::Unauthenticated,
             ChangeFailed::Abandoned(_) => ErrorKind::Unavailable,
         };
         Self::new(kind, failed.to_string())

@@ -85,8 +85,7 @@ impl Consistency {
         let local = &member.broker.node;
         let is_privileged = route.role.is_some_and(|role| role != Role::Viewer);
         if needs_lease(route) || (is_privileged && has_api_key) {
-            let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, local.confirm_current()).await;
-            return confirmed.map(|()| Self::Confirmed).map_err(|_| refusal(route));
+            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
         }
         // Scrapes and probes must not wait for the log.
         let is_current = if route.id == METRICS {
@@ -104,6 +103,12 @@ impl Consistency {
             response.headers_mut().insert(STALE_HEADER, HeaderValue::from_static("true"));
         }
     }
+}
+
+/// Whether the node is current, or becomes so within [`CONFIRM_TIMEOUT`].
+pub(super) async fn confirm(node: &Node) -> bool {
+    let Some(member) = node.member() else { return false };
+    tokio::time::timeout(CONFIRM_TIMEOUT, member.broker.node.confirm_current()).await.is_ok()
 }
 
 pub(super) fn refusal(route: &Route) -> ApiError {

@@ -5,18 +5,19 @@
 mod sso;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use auth::{Guess, LoginFailures, Role};
 use auth_backends::jwt::oidc::Oidc;
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use broker::audit::Refusals;
+use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use server::Node;
 use util::env;
@@ -116,6 +117,31 @@ async fn serve(node: &Node, parts: Parts, body: Body, next: Next) -> Response {
     loading::run(&member, &route, Request::from_parts(parts, body), next).await
 }
 
+/// Fails the body of a caller whose key is revoked before its end. The caller decides how long that takes, and some
+/// changes, such as a join token, do not pass through `apply`. `refusal` is then set: extractors would answer 400.
+fn recheck_after(body: Body, node: &Arc<Node>, caller: &Caller, refusal: &Arc<OnceLock<ApiError>>) -> Body {
+    if body.is_end_stream() || !matches!(caller.admission, Admission::Key { .. }) {
+        return body;
+    }
+    let (node, caller, refusal) = (node.clone(), caller.clone(), refusal.clone());
+    let recheck = stream::once(async move {
+        let has_lease = node.member().is_some_and(|member| member.broker.node.has_lease());
+        let is_confirmed = has_lease || fence::confirm(&node).await;
+        let error = if !is_confirmed {
+            ApiError::new(
+                ErrorKind::Unavailable,
+                "this node lost its lease during the request; retry on another node",
+            )
+        } else if !is_still_admitted(&node, &caller) {
+            ApiError::new(ErrorKind::Unauthenticated, "the API key was revoked during the request")
+        } else {
+            return Ok(Bytes::new());
+        };
+        Err(axum::Error::new(refusal.get_or_init(|| error).clone()))
+    });
+    Body::from_stream(body.into_data_stream().chain(recheck))
+}
+
 pub(super) fn text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
@@ -181,8 +207,13 @@ impl Guard {
                 fence::refusal(route).into_response()
             }
             (Ok(caller), _) => {
+                let credential = caller.admission.credential();
+                let late_refusal = Arc::new(OnceLock::new());
+                let body = recheck_after(body, &self.node, &caller, &late_refusal);
                 parts.extensions.insert(caller);
-                serve(&self.node, parts, body, next).await
+                let response =
+                    broker::with_credential(credential, serve(&self.node, parts, body, next)).await;
+                late_refusal.get().map_or(response, |refusal| refusal.clone().into_response())
             }
         };
         consistency.mark(&mut response);

@@ -143,7 +143,7 @@ pub(super) fn check_bounds<T: PartialOrd + Display>(
 pub(super) fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> impl Future<Output = Reply<T>> {
-    let change: BoxFuture<'static, _> = Box::pin(change);
+    let change: BoxFuture<'static, _> = Box::pin(broker::inherit_credential(change));
     // A channel instead of the join handle, which would instantiate tokio's task harness for every `T`.
     let (sender, result) = oneshot::channel();
     env::spawn(async move { drop(sender.send(change.await)) });

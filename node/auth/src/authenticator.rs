@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mqtt::Tenant;
 use zeroize::Zeroizing;
 
-use super::{Certificate, Claim, Failure, FailureHistory, Rules, SubscriptionTemplate};
+use super::{Certificate, Claim, CredentialRevision, Failure, FailureHistory, Rules, SubscriptionTemplate};
 
 /// A client's password. It is never printed, and is wiped when dropped.
 #[derive(Clone, PartialEq, Eq)]
@@ -74,6 +74,8 @@ pub struct Principal {
     pub claims: Arc<[Claim]>,
     /// An authenticator leaves `name` local; the connection makes it global.
     pub tenant: Option<Tenant>,
+    /// Of the credential that it has proved, if the cluster stores that.
+    pub revision: Option<CredentialRevision>,
 }
 
 impl Principal {

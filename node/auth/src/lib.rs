@@ -22,6 +22,7 @@ mod packed;
 mod passwords;
 mod prepare;
 mod recent;
+mod revision;
 mod role;
 mod rules;
 mod scope;
@@ -51,6 +52,7 @@ pub use passwords::{
     SALT_BYTES, SaltPosition, UnknownScheme, WRONG_PASSWORD, limit_hash_memory,
 };
 pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
+pub use revision::CredentialRevision;
 pub use role::Role;
 pub use rules::{
     Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TopicPattern,

@@ -23,8 +23,18 @@ struct PackedPrincipal {
 impl Principal {
     /// `None`: it does not survive a round trip, which could change its rights.
     pub fn pack(&self) -> Option<Box<[u8]>> {
-        let Self { name, method, common_name, expires_at_ms, rules, device, subscriptions, claims, tenant } =
-            self;
+        let Self {
+            name,
+            method,
+            common_name,
+            expires_at_ms,
+            rules,
+            device,
+            subscriptions,
+            claims,
+            tenant,
+            revision: _,
+        } = self;
         let packed = PackedPrincipal {
             name: name.clone(),
             common_name: common_name.clone(),
@@ -52,6 +62,7 @@ impl Principal {
             subscriptions: packed.subscriptions.into(),
             claims: packed.claims.into(),
             tenant,
+            revision: None,
         })
     }
 }
@@ -79,6 +90,7 @@ mod tests {
                 method: "http",
                 common_name: Some("dev-7".into()),
                 expires_at_ms: Some(5),
+                revision: None,
                 rules: read_acl(&acl).unwrap(),
                 device: Some("phone".into()),
                 subscriptions: read_subscriptions(&json!([{ "filter": "a b/%u", "qos": 2 }])).unwrap(),

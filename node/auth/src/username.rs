@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::tenant::{self, Tenant};
 
-use crate::{NotPrepared, Principal, prepare};
+use crate::{CredentialRevision, NotPrepared, Principal, prepare};
 
 /// Most users that one login is checked against with a slow hash, or with a SCRAM proof.
 pub(crate) const CHECKED_USERS_MAX: usize = 16;
@@ -35,12 +35,17 @@ pub(crate) fn local_name(stored: &str) -> &str {
 
 impl Principal {
     /// The principal of the user that is stored under this name. `has_tenants`: see [`crate::Directory::has_tenants`].
-    pub(crate) fn of_user(stored: &str, method: &'static str, has_tenants: bool) -> Arc<Self> {
+    pub(crate) fn of_user(
+        stored: &str,
+        method: &'static str,
+        has_tenants: bool,
+        revision: Option<CredentialRevision>,
+    ) -> Arc<Self> {
         let (tenant, name) = match tenant::split_name(stored) {
             Some((tenant, local)) if has_tenants => (tenant.parse().ok(), local),
             _ => (None, stored),
         };
-        Arc::new(Self { name: name.into(), method, tenant, ..Self::default() })
+        Arc::new(Self { name: name.into(), method, tenant, revision, ..Self::default() })
     }
 }
 

@@ -29,6 +29,11 @@ pub trait Users: Send + Sync + 'static {
         true
     }
 
+    /// Whether the cluster stores this user's verifier, so that an operator can change it during a login.
+    fn is_replicated(&self, _name: &str) -> bool {
+        false
+    }
+
     /// There are no users, so the method need not be offered.
     fn is_empty(&self) -> bool {
         false
@@ -72,6 +77,10 @@ impl Users for FileAndClusterUsers {
     /// A file's users outlive their tenant, and must not end up outside tenants when the last one is removed.
     fn assigns_tenant(&self, name: &str) -> bool {
         self.directory.has_tenants() || self.file.as_ref().is_some_and(|file| file.find(name).is_some())
+    }
+
+    fn is_replicated(&self, name: &str) -> bool {
+        self.file.as_ref().is_none_or(|file| file.find(name).is_none())
     }
 
     fn shapes(&self) -> Shapes {

@@ -39,7 +39,7 @@ impl Replica for Applier {
             let before = state.seen();
             birth_revision = state.tracks_births().then(|| state.births().revision());
             let outcomes = state.apply(index, term, &pack, &mut effects)?;
-            node.log.set_feature_level(state.cluster().feature_level());
+            node.log.follow_feature_level(state.cluster());
             backlogs.append(&effects);
             backlogs.note_erasures(&state);
             let seen = state.seen();
@@ -131,7 +131,7 @@ impl Replica for Applier {
             return are_many()
                 && self.0.index.read().matches(&message.topic).iter().any(Recipients::are_many);
         }
-        match command {
+        match command.operation() {
             // Wills, messages that are due, and whatever closes connections.
             Command::Sweep { .. }
             | Command::Delayed(_)
@@ -221,7 +221,7 @@ impl Replica for Applier {
         // It may refer to records that this node lacks.
         self.0.backlogs.store().suspect();
         self.0.admission.account(&state);
-        node.log.set_feature_level(state.cluster().feature_level());
+        node.log.follow_feature_level(state.cluster());
         let old = node.replace_state(state);
         if is_recovering {
             node.lease.applied(index, false);
@@ -395,7 +395,7 @@ fn check_outdated(me: NodeId, effects: &[Effect]) -> Result<(), PackError> {
 
 /// Whether another node may be waiting for this command to be applied everywhere.
 fn others_wait_for(command: &Command) -> bool {
-    match command {
+    match command.operation() {
         Command::RouteAdd { .. }
         | Command::Subscribe { .. }
         | Command::Usage(state::UsageReport::CleanSubscriptions { .. })

@@ -74,6 +74,7 @@ pub use mqtt::topic::as_level;
 pub use node::NodeServices;
 pub use node::clients::Clients;
 pub use node::clock::ClusterClock;
+pub use node::credential::{inherit_credential, with_credential};
 pub use node::log::ChangeFailed;
 pub use node::views::View;
 pub use observe::client_log::{ClientEvent, ClientLog, Happened};

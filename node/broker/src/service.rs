@@ -30,7 +30,7 @@ pub struct Front {
 
 impl Front {
     pub fn new(broker: Arc<Broker>, access: Access) -> Self {
-        Self { authentication: Authentication::new(&broker.acl, access), broker, tracer: None }
+        Self { authentication: Authentication::new(&broker.acl, &broker.gate, access), broker, tracer: None }
     }
 
     /// How clients are authenticated at present.

@@ -206,13 +206,24 @@ pub enum Command {
     /// Proposed only for tenants and for users with quotas.
     Usage(crate::UsageReport),
     Births(crate::BirthBatch),
+    /// A change through the HTTP API. It is applied only if its credential is still valid.
+    Authorized {
+        credential: crate::ApiCredential,
+        command: Box<Command>,
+    },
 }
 
 impl Command {
+    /// The command without its [credential](Self::Authorized).
+    #[inline]
+    pub fn operation(&self) -> &Self {
+        if let Self::Authorized { command, .. } = self { command } else { self }
+    }
+
     /// The message of a publish.
     #[inline]
     pub fn published(&self) -> Option<&Arc<Message>> {
-        if let Self::Publish(publish) = self { Some(&publish.message) } else { None }
+        if let Self::Publish(publish) = self.operation() { Some(&publish.message) } else { None }
     }
 }
 

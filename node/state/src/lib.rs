@@ -100,6 +100,7 @@ pub use backlog::{Advance, DateReport, Discard, Filled, Gap, Holes, Tombstone};
 pub use births::{Birth, BirthBatch, BirthLookup, BirthOrigin, BirthPosition, BirthRegistry};
 pub use cluster::Cluster;
 pub use cluster::clock::ClockReport;
+pub use cluster::credentials::ApiCredential;
 pub use cluster::drain::Drain;
 pub use cluster::nodes::{NodeInfo, NodeStatus};
 pub use cluster::over_share::OverShare;

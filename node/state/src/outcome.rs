@@ -29,7 +29,7 @@ pub enum Outcome {
     Forgotten {
         known: bool,
     },
-    /// Of `Settings`, `Drain` and `Delayed`: why nothing was changed.
+    /// Of `Settings`, `Drain`, `Delayed`, and any command with a credential: why nothing was changed.
     Unchanged(Unchanged),
     /// Of a publish or a new delayed message; nothing was done.
     Refused(Refusal),
@@ -86,4 +86,7 @@ pub enum Unchanged {
     NoMemory,
     #[error("{0}")]
     OverQuota(crate::QuotaExceeded),
+    /// The credential of a claim or an API change was changed, removed or banned after it had been checked.
+    #[error("the credentials are no longer valid")]
+    Revoked,
 }

@@ -42,9 +42,9 @@ impl<'a> Sink<'a> {
         let conflict = |message| ApiError::new(ErrorKind::Conflict, message);
         match error {
             SinkError::Unchanged(Unchanged::NotFound) => self.not_found(),
-            SinkError::Unchanged(why @ (Unchanged::NoMemory | Unchanged::OverQuota(_))) => {
-                broker::ChangeFailed::from(why).into()
-            }
+            SinkError::Unchanged(
+                why @ (Unchanged::NoMemory | Unchanged::OverQuota(_) | Unchanged::Revoked),
+            ) => broker::ChangeFailed::from(why).into(),
             SinkError::Unchanged(Unchanged::Exists) => {
                 conflict(format!("the {kind} {name:?} already exists; --replace (PUT) reconfigures it"))
             }

@@ -185,6 +185,7 @@ pub fn verdict(
         subscriptions,
         claims,
         tenant,
+        revision: None,
     })))
 }
 

@@ -184,6 +184,7 @@ impl Expected {
             subscriptions,
             claims,
             tenant,
+            revision: None,
         })
     }
 

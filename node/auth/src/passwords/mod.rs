@@ -21,7 +21,9 @@ pub use memory::limit_hash_memory;
 pub use scheme::{Digest, HashScheme, SaltPosition, UnknownScheme};
 
 use super::username::{CHECKED_USERS_MAX, stored_name};
-use super::{Authenticator, Directory, Judge, Login, Principal, Verdict, prepare_username};
+use super::{
+    Authenticator, CredentialRevision, Directory, Judge, Login, Principal, Verdict, prepare_username,
+};
 use checker::Candidate;
 use renewal::Renewal;
 
@@ -87,7 +89,8 @@ impl Authenticator for Passwords {
             if *stored == *name {
                 wrong = Verdict::Deny(WRONG_PASSWORD);
             }
-            let principal = Principal::of_user(&stored, Self::NAME, has_tenants);
+            let revision = CredentialRevision::of_password(&hash);
+            let principal = Principal::of_user(&stored, Self::NAME, has_tenants, Some(revision));
             let candidate = Candidate { principal, hash: Arc::new(hash) };
             renewals.extend(is_due.then(|| (stored, candidate.clone())));
             candidates.push(candidate);

@@ -9,7 +9,7 @@ use mqtt::{ReasonCode, Tenant};
 use super::message::{ClientFinal, ClientFirst, MALFORMED};
 use super::{Decoys, Verifier};
 use crate::username::{local_name, stored_name};
-use crate::{Exchange, Failure, Outcome, Principal, Reply, Users, prepare_username};
+use crate::{CredentialRevision, Exchange, Failure, Outcome, Principal, Reply, Users, prepare_username};
 
 /// An unknown user and a wrong password get the same answer, so that neither is revealed.
 const WRONG: Failure = Failure::new(ReasonCode::NotAuthorized, "invalid username or password");
@@ -62,6 +62,7 @@ impl AwaitFirst {
         Ok((
             challenge,
             AwaitFinal {
+                users: self.users,
                 identity: name.into(),
                 assigns_tenant,
                 candidates,
@@ -92,6 +93,7 @@ impl Exchange for AwaitFirst {
 
 /// Waits for client-final-message.
 struct AwaitFinal {
+    users: Arc<dyn Users>,
     identity: Arc<str>,
     /// See [`Users::assigns_tenant`].
     assigns_tenant: bool,
@@ -119,7 +121,9 @@ impl AwaitFinal {
         let bound = last.channel_binding == self.gs2_header.as_bytes() && last.nonce == self.nonce;
         let (name, verifier) = proven.filter(|_| bound).ok_or(WRONG)?;
         let signature = BASE64.encode(verifier.sign(auth_message.as_bytes()));
-        let principal = Principal::of_user(name, super::NAME, self.assigns_tenant);
+        // The verifier is as old as the challenge, and the client decides how old that is.
+        let revision = self.users.is_replicated(name).then(|| CredentialRevision::of_verifier(verifier));
+        let principal = Principal::of_user(name, super::NAME, self.assigns_tenant, revision);
         Ok(Outcome::success(format!("v={signature}").into_bytes(), principal))
     }
 }

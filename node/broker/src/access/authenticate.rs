@@ -12,9 +12,11 @@ use state::{CONSUMER_PREFIX, Change};
 use util::env;
 
 use super::Acl;
+use crate::lease::{LeaseGate, NO_QUORUM};
 use crate::observe::audit::Refusal;
 
 const BANNED: Failure = Failure::new(ReasonCode::Banned, "banned");
+const NO_LEASE: Failure = Failure::new(ReasonCode::ServerUnavailable, NO_QUORUM);
 const NOT_PROVED: Failure = Failure::new(ReasonCode::NotAuthorized, "authentication required");
 const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
 const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
@@ -34,12 +36,14 @@ const WILL_DENIED: Failure = Failure::new(ReasonCode::NotAuthorized, "will topic
 /// Runs the configured authentication methods for connections.
 pub(crate) struct Authentication {
     acl: Arc<Acl>,
+    /// Credentials are checked only with a lease: a stale node would accept an old password, and refuse the new one.
+    gate: Arc<LeaseGate>,
     access: ArcSwap<Access>,
 }
 
 impl Authentication {
-    pub fn new(acl: &Arc<Acl>, access: Access) -> Arc<Self> {
-        Arc::new(Self { acl: acl.clone(), access: ArcSwap::from_pointee(access) })
+    pub fn new(acl: &Arc<Acl>, gate: &Arc<LeaseGate>, access: Access) -> Arc<Self> {
+        Arc::new(Self { acl: acl.clone(), gate: gate.clone(), access: ArcSwap::from_pointee(access) })
     }
 
     /// How clients are authenticated at present.
@@ -63,7 +67,7 @@ impl Authentication {
         let checks_bans =
             is_anonymous || tenant.is_some() || self.acl.node.state().settings().tenant_count() == 0;
         if checks_bans && self.is_claim_banned(conn, tenant, connect.client_id, connect.username) {
-            return LogIn::Refused(BANNED);
+            return LogIn::Refused(self.fenced(BANNED));
         }
         if is_anonymous {
             return LogIn::Anonymous;
@@ -79,7 +83,38 @@ impl Authentication {
             tenant: tenant.cloned(),
         };
         login.failure_history = self.access.load().failure_history(&login);
-        let login = Arc::new(login);
+        let bytes = size_of::<Login>()
+            + connect.client_id.len()
+            + connect.username.map_or(0, str::len)
+            + connect.password.map_or(0, <[u8]>::len);
+        self.when_leased(conn, bytes, move |this, conn| this.judge(conn, Arc::new(login), checks_bans));
+        LogIn::Later
+    }
+
+    /// Runs a step of a login once this node has a lease, or refuses the client.
+    fn when_leased(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        bytes: usize,
+        step: impl FnOnce(&Arc<Self>, &Arc<Conn>) + Send + 'static,
+    ) {
+        let (this, conn) = (self.clone(), conn.clone());
+        self.gate.when_leased(bytes, move |is_leased| {
+            if is_leased {
+                step(&this, &conn);
+            } else {
+                conn.handshake().authenticated(Outcome::Failure(NO_LEASE));
+            }
+        });
+    }
+
+    /// A refusal that follows from the state. Many clients do not retry after one, so a stale node gives none.
+    fn fenced(&self, failure: Failure) -> Failure {
+        if self.acl.node.may_acknowledge() { failure } else { NO_LEASE }
+    }
+
+    /// `has_checked_bans`: for the names in CONNECT.
+    fn judge(self: &Arc<Self>, conn: &Arc<Conn>, login: Arc<Login>, has_checked_bans: bool) {
         let (this, access, conn) = (self.clone(), self.access(), conn.clone());
         let about = login.clone();
         let judge = move |verdict: Verdict| {
@@ -90,7 +125,7 @@ impl Authentication {
                 Verdict::Deny(_) => (false, None),
             };
             if is_admitted
-                && !checks_bans
+                && !has_checked_bans
                 && this.is_claim_banned(&conn, tenant, &about.client_id, about.username.as_deref())
             {
                 return conn.handshake().authenticated(Outcome::Failure(BANNED));
@@ -98,7 +133,6 @@ impl Authentication {
             this.conclude(&access, &conn, &about, verdict);
         };
         self.access.load().judge(login, Box::new(judge));
-        LogIn::Later
     }
 
     /// Whether a ban matches the names in CONNECT, taken as those of `tenant`. Logs the refusal.
@@ -132,7 +166,7 @@ impl Authentication {
                 Err(failure) => return conn.handshake().authenticated(Outcome::Failure(failure)),
             },
         };
-        let (this, access, conn) = (self.clone(), self.access(), conn.clone());
+        let (this, access, replied) = (self.clone(), self.access(), conn.clone());
         // Read it now: a client that has gone has no address.
         let about = Login {
             client_id: conn.client().into(),
@@ -142,15 +176,21 @@ impl Authentication {
             tenant: tenant.cloned(),
             ..Login::default()
         };
-        let throttled = access.failure_history(&about).throttled && !conn.is_accepted();
+        let is_reauthentication = conn.is_accepted();
+        let throttled = access.failure_history(&about).throttled && !is_reauthentication;
         let reply = move |outcome| match outcome {
-            Outcome::Failure(failure) => this.fail(&access, &conn, &about, failure),
-            outcome => conn.handshake().authenticated(outcome),
+            Outcome::Failure(failure) => this.fail(&access, &replied, &about, failure),
+            outcome => replied.handshake().authenticated(outcome),
         };
         if throttled {
             return reply(Outcome::Failure(TOO_MANY));
         }
-        exchange.step(data, Box::new(reply));
+        if is_reauthentication {
+            // A node without a lease keeps its connections, and a change of the user closes this one.
+            return exchange.step(data, Box::new(reply));
+        }
+        let data = data.to_vec();
+        self.when_leased(conn, data.len(), move |_, _| exchange.step(&data, Box::new(reply)));
     }
 
     /// Answers a connection with the result of its client's authentication.
@@ -224,9 +264,12 @@ impl Authentication {
             match self.refusal(conn, request).map_or_else(|| self.authorize_will(conn, request), Err) {
                 Ok(request) => request,
                 Err(failure) => {
+                    let failure = self.fenced(failure);
                     let user = conn.principal().map(|principal| &*principal.name);
                     self.note_refused(conn, request.client_id, user, failure);
-                    conn.context().counters.increment(Metric::AuthenticationFailures);
+                    if failure.is_verdict() {
+                        conn.context().counters.increment(Metric::AuthenticationFailures);
+                    }
                     conn.handshake().refuse(Reason::new(failure.reason, failure.what));
                     return None;
                 }

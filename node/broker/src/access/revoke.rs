@@ -11,6 +11,8 @@ use util::env;
 use super::Acl;
 
 const BANNED: &str = "banned";
+const USER_CHANGED: &str = "the user was changed or removed";
+const TENANT_REMOVED: &str = "the tenant was removed";
 
 impl Acl {
     /// Closes the connections that a change excludes.
@@ -18,7 +20,7 @@ impl Acl {
         let clients = &self.node.clients;
         let banned = Reason::new(ReasonCode::AdministrativeAction, BANNED);
         let close_user = |name: &str| {
-            let reason = Reason::new(ReasonCode::NotAuthorized, "the user was changed or removed");
+            let reason = Reason::new(ReasonCode::NotAuthorized, USER_CHANGED);
             close_matching(clients.named(name), reason, |conn| is_user(conn, name));
         };
         match change {
@@ -40,7 +42,7 @@ impl Acl {
                 let (node, tenant) = (self.node.clone(), tenant.clone());
                 env::spawn_on(&self.node.runtime, async move {
                     env::blocking(move || {
-                        let reason = Reason::new(ReasonCode::NotAuthorized, "the tenant was removed");
+                        let reason = Reason::new(ReasonCode::NotAuthorized, TENANT_REMOVED);
                         close_matching(node.clients.all(), reason, |conn| conn.tenant() == Some(&tenant));
                     })
                     .await;
@@ -65,16 +67,23 @@ impl Acl {
         }
     }
 
-    /// Whether a client that has just been accepted was banned or removed meanwhile. A change before its
-    /// claim found no connection to close.
-    pub(crate) fn is_revoked(&self, conn: &Conn) -> bool {
+    /// Why a client that has authenticated may no longer connect. A change finds no connection to close until that is
+    /// registered.
+    pub(crate) fn revocation(&self, conn: &Conn, client_id: &str) -> Option<Reason<'static>> {
         let principal = conn.principal();
-        let is_gone = |p: &Principal| {
-            p.method == Passwords::NAME && self.node.state().settings().user(&p.name).is_none()
+        let has_changed = |principal: &Principal| {
+            let is_stored = |revision| self.node.state().cluster().has_credential(&principal.name, revision);
+            !principal.revision.is_none_or(is_stored)
         };
-        principal.is_some_and(is_gone)
-            || self.lacks_tenant(conn)
-            || self.is_banned(conn, conn.client(), principal.map(|principal| &*principal.name))
+        if principal.is_some_and(has_changed) {
+            Some(Reason::new(ReasonCode::NotAuthorized, USER_CHANGED))
+        } else if self.lacks_tenant(conn) {
+            Some(Reason::new(ReasonCode::NotAuthorized, TENANT_REMOVED))
+        } else if self.is_banned(conn, client_id, principal.map(|principal| &*principal.name)) {
+            Some(Reason::new(ReasonCode::Banned, BANNED))
+        } else {
+            None
+        }
     }
 
     /// Whether the client was assigned to a tenant that is not declared.

@@ -20,7 +20,8 @@ use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
 use session::{AuthenticationWait, Cause, Conn, ConnectRequest, Grant, Reason, WillRequest};
 use state::{
-    Claim, Claimant, Command, Conflict, Gone, Incarnation, NodeId, Outcome, Release, Will, WillFate,
+    Claim, Claimant, Command, Conflict, Gone, Incarnation, NodeId, Outcome, Release, Unchanged, Will,
+    WillFate,
 };
 use util::env::{self, Instant};
 
@@ -169,6 +170,7 @@ impl ConnectHandler {
             elapsed_ms: 0,
         });
         let retry_until = env::now() + RETRY_WINDOW.saturating_sub(Duration::from_millis(elapsed_ms));
+        let revision = conn.principal().and_then(|principal| principal.revision);
         let claim = Claim {
             clean_start: request.clean_start,
             expiry_s: request.expiry_s,
@@ -177,6 +179,7 @@ impl ConnectHandler {
             login: Some(self.log_ins.login_of(conn, &client)),
             policy: self.log_ins.conflict_policy(),
             seen: Some(seen),
+            credential: revision.filter(|_| self.node.log.checks_credentials()),
             client,
         };
         PendingConnect {
@@ -268,6 +271,10 @@ impl ConnectHandler {
                 let (client, expiry_s) = (claim.client, claim.expiry_s);
                 self.confirm(conn, Claimed { client, assigned, incarnation, session_present, expiry_s });
             }
+            Outcome::Unchanged(Unchanged::Revoked) => {
+                let why = self.acl.revocation(&pending.conn, &pending.claim.client);
+                pending.conn.handshake().refuse(why.unwrap_or(ReasonCode::NotAuthorized.into()));
+            }
             Outcome::Occupied(conflict) => refuse_conflict(&pending.conn, conflict),
             Outcome::OverQuota(quota) => {
                 pending.conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, &quota.to_string()));
@@ -291,11 +298,15 @@ impl ConnectHandler {
         }
         let this = self.clone();
         self.gate.defer(claimed.client.len(), move |leased| {
-            if leased && this.is_owner(&claimed.client, claimed.incarnation) {
+            let revocation = this.acl.revocation(&conn, &claimed.client);
+            if leased && revocation.is_none() && this.is_owner(&claimed.client, claimed.incarnation) {
                 return this.accept(&conn, claimed);
             }
             this.release(&claimed.client, claimed.incarnation);
-            refuse_without_lease(&conn);
+            match revocation {
+                Some(why) if leased => conn.handshake().refuse(why),
+                _ => refuse_without_lease(&conn),
+            }
         });
     }
 
@@ -340,7 +351,7 @@ impl ConnectHandler {
         }
         self.presubscriptions.resume(conn);
         self.events.connected(conn);
-        if self.acl.is_revoked(conn) {
+        if self.acl.revocation(conn, &client).is_some() {
             return conn.close(Cause::Server, ReasonCode::AdministrativeAction);
         }
         if presubscribed {

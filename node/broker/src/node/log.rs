@@ -1,12 +1,15 @@
 //! The replicated log as the broker uses it: proposals, and waits for their outcomes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::peer::lease::Lease;
 use cluster::raft::{Abandoned, Applied, Done, Persisted, Propose, StillNeeded};
-use state::{Command, LogIndex, Outcome, Unchanged};
+use state::{ApiCredential, Cluster, Command, LogIndex, Outcome, Unchanged};
 use tokio::sync::oneshot;
+
+use super::credential::current_credential;
 
 /// How long [`Log::catch_up`] waits.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,11 +28,13 @@ pub enum ChangeFailed {
 pub struct Log {
     proposer: Arc<dyn Propose>,
     lease: Arc<Lease>,
+    /// See [`Cluster::checks_credentials`].
+    checks_credentials: AtomicBool,
 }
 
 impl Log {
     pub(super) fn new(proposer: Arc<dyn Propose>, lease: Arc<Lease>) -> Self {
-        Self { proposer, lease }
+        Self { proposer, lease, checks_credentials: AtomicBool::new(false) }
     }
 
     /// A command that changes nothing. Once it is applied, so is everything that was committed or proposed before it.
@@ -38,8 +43,24 @@ impl Log {
     }
 
     /// See [`Propose::set_feature_level`].
-    pub(crate) fn set_feature_level(&self, level: u32) {
-        self.proposer.set_feature_level(level);
+    pub(crate) fn follow_feature_level(&self, cluster: &Cluster) {
+        self.proposer.set_feature_level(cluster.feature_level());
+        self.checks_credentials.store(cluster.checks_credentials(), Ordering::Release);
+    }
+
+    /// Whether commands may carry a credential.
+    pub(crate) fn checks_credentials(&self) -> bool {
+        self.checks_credentials.load(Ordering::Acquire)
+    }
+
+    /// Makes the command conditional on the credential.
+    pub(crate) fn authorized(&self, command: Command, credential: Option<ApiCredential>) -> Command {
+        match credential {
+            Some(credential) if self.checks_credentials() => {
+                Command::Authorized { credential, command: Box::new(command) }
+            }
+            _ => command,
+        }
     }
 
     /// Whether commands that can be refused should be.
@@ -87,11 +108,12 @@ impl Log {
         ended
     }
 
-    /// Proposes a command, and waits until it is applied here.
+    /// Proposes a command with the [credential](super::credential) of the current task, and waits until it is applied
+    /// here. The other methods attach none: a task also runs callbacks that propose for others.
     pub(crate) async fn propose_and_wait(&self, command: Command) -> Result<Applied, Abandoned> {
         let (done, applied) = oneshot::channel();
         self.propose(
-            command,
+            self.authorized(command, current_credential()),
             Box::new(move |result| {
                 // The caller may have stopped waiting.
                 let _ = done.send(result);

@@ -4,6 +4,7 @@
 mod client_index;
 pub mod clients;
 pub mod clock;
+pub mod credential;
 mod epoch;
 mod feature_level;
 mod fence;

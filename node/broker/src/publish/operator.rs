@@ -6,13 +6,14 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, topic};
-use state::{Command, DelayedId, Outcome, Publish};
+use state::{ApiCredential, Command, DelayedId, Outcome, Publish, Unchanged};
 use tokio::sync::oneshot;
 
 use super::Publisher;
 use super::admit::{Admitted, Candidate};
 use super::fan_out::Permit;
 use super::refusal::reason_code;
+use crate::node::credential::current_credential;
 use crate::node::log::ChangeFailed;
 
 /// The result of an operator's publish.
@@ -57,8 +58,11 @@ impl Publisher {
             let of_state = self.node.state().routing().fan_out(&message.topic);
             let fan_out = of_state + self.dispatcher.fan_out(&message.topic);
             let (this, owner) = (self.clone(), Owner::of_publisher(None, &message.publisher));
-            self.fan_out
-                .pace(owner, fan_out, move |permit| this.propose_as_operator(message, permit, answer));
+            // Read now, because another task may end the wait.
+            let credential = current_credential();
+            self.fan_out.pace(owner, fan_out, move |permit| {
+                this.propose_as_operator(message, credential, permit, answer)
+            });
         }
         async { outcome.await.unwrap_or(Err(Abandoned)) }
     }
@@ -66,6 +70,7 @@ impl Publisher {
     fn propose_as_operator(
         self: Arc<Self>,
         message: Arc<Message>,
+        credential: Option<ApiCredential>,
         permit: Permit,
         answer: impl FnOnce(Result<Published, Abandoned>) + Send + 'static,
     ) {
@@ -87,7 +92,7 @@ impl Publisher {
         });
         let this = self.clone();
         self.node.log.propose(
-            command,
+            self.node.log.authorized(command, credential),
             Box::new(move |result| {
                 drop(reserved);
                 drop(permit);
@@ -96,7 +101,7 @@ impl Publisher {
                     Err(abandoned) => return answer(Err(abandoned)),
                 };
                 let published = this.published(&applied.outcome, &message);
-                if published.reason == ReasonCode::QuotaExceeded || published.delayed.is_some() {
+                if published.reason.is_error() || published.delayed.is_some() {
                     return answer(Ok(published));
                 }
                 this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
@@ -109,6 +114,7 @@ impl Publisher {
     fn published(&self, outcome: &Outcome, message: &Message) -> Published {
         let queued = match outcome {
             Outcome::Refused(refusal) => return Published::refused(reason_code(refusal.cause)),
+            Outcome::Unchanged(Unchanged::Revoked) => return Published::refused(ReasonCode::NotAuthorized),
             Outcome::Delayed { id } => {
                 return Published { matched: false, reason: ReasonCode::Success, delayed: *id };
             }

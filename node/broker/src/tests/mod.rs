@@ -7,6 +7,7 @@ mod bounded_work;
 mod broadcasts;
 mod busy_members;
 mod consuming;
+mod credentials;
 mod cut_off;
 mod declared_down_but_alive;
 mod delayed;

@@ -10,8 +10,7 @@ fn ban(client: &str) -> Change {
 }
 
 /// A ban is committed before the claim of a client that was checked before the ban. When the ban is applied,
-/// nobody finds the connection. So the client must be checked again when it is accepted. Fails without
-/// `Acl::is_revoked`.
+/// nobody finds the connection. So `apply` must refuse the claim.
 #[tokio::test]
 async fn a_ban_that_overtakes_a_claim_is_enforced() {
     let mut bench = Bench::start(2).await;
@@ -21,7 +20,7 @@ async fn a_ban_that_overtakes_a_claim_is_enforced() {
     let index = bench.commit(B);
     bench.apply(A, index);
     bench.apply(B, index);
-    assert_eq!(client.take(), ["CONNACK 00", "DISCONNECT 98"]);
+    assert_eq!(client.take(), ["CONNACK 8a"]);
     let mut later = bench.dial(B, &Connect { client_id: "c", ..Connect::new(Version::V5) });
     assert_eq!(later.take(), ["CONNACK 8a"]);
 }

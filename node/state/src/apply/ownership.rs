@@ -33,6 +33,10 @@ pub(crate) struct ClaimHandler<'a> {
 impl ClaimHandler<'_> {
     /// `Command::Claim`.
     pub(crate) fn claim(&mut self, claim: &Claim) -> Outcome {
+        // First, so that a revoked client neither displaces a connection nor discards a session.
+        if self.cluster.checks_credentials() && self.is_revoked(claim) {
+            return Outcome::Unchanged(crate::Unchanged::Revoked);
+        }
         if claim.seen.is_some_and(|seen| self.sessions.displaces_newer(claim, seen, self.cx.epoch_id)) {
             return Outcome::Stale;
         }
@@ -40,6 +44,12 @@ impl ClaimHandler<'_> {
             Some(login) => self.log_in(claim, login),
             None => self.claim_without_login(claim),
         }
+    }
+
+    fn is_revoked(&self, claim: &Claim) -> bool {
+        let Some(login) = &claim.login else { return false };
+        claim.credential.is_some_and(|revision| !self.cluster.has_credential(&login.user, revision))
+            || self.cluster.is_banned(&claim.client, claim.user().map(|user| &**user), login.address)
     }
 
     fn claim_without_login(&mut self, claim: &Claim) -> Outcome {

@@ -11,7 +11,7 @@
 use super::Cluster;
 use crate::NodeId;
 use crate::limits::QueueLimits;
-use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2};
+use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2, V0_3};
 
 impl Cluster {
     /// The cluster's level; 0: none has been agreed on yet.
@@ -208,5 +208,11 @@ impl Cluster {
     #[inline]
     pub(crate) fn caps_stale_ticks(&self) -> bool {
         self.feature_level >= V0_2
+    }
+
+    /// Claims and API changes carry their credential, and `apply` refuses one that is revoked or banned.
+    #[inline]
+    pub fn checks_credentials(&self) -> bool {
+        self.feature_level >= V0_3
     }
 }

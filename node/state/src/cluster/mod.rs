@@ -1,6 +1,7 @@
 //! Cluster control: nodes and their epochs, the clock, the feature level, and the operators' settings.
 
 pub(crate) mod clock;
+pub(crate) mod credentials;
 pub(crate) mod drain;
 pub(crate) mod features;
 pub(crate) mod nodes;

@@ -42,6 +42,10 @@ impl Command {
     /// Its kind or one of its fields belongs to a later release.
     pub fn encode_for(&self, level: u32) -> Result<Vec<u8>, Unsupported> {
         let Row { name, level: needed, fields } = self.row();
+        let needed = match self {
+            Self::Authorized { command, .. } => needed.max(command.row().level),
+            _ => needed,
+        };
         // A new cluster has no level yet, but none of its members is older than the first release.
         if needed > level.max(release::V0_1_FIRST) {
             return Err(Unsupported { command: name, needed, level });
@@ -122,6 +126,27 @@ pub(super) mod raw {
 
     pub(crate) fn take(bytes: &mut &[u8]) -> postcard::Result<Bytes> {
         super::take(bytes).map(Bytes::copy_from_slice)
+    }
+}
+
+/// The encoding of the command within [`Command::Authorized`].
+pub(super) mod nested {
+    use super::WITH_FIELDS;
+    use crate::Command;
+
+    const AUTHORIZED: u8 = 53;
+
+    pub(crate) fn put(to: &mut Vec<u8>, command: &Command) {
+        to.extend_from_slice(&command.encode());
+    }
+
+    pub(crate) fn take(bytes: &mut &[u8]) -> postcard::Result<Box<Command>> {
+        let invalid = postcard::Error::DeserializeBadEnum;
+        // Checked before decoding, so that damaged bytes cannot exhaust the stack.
+        if matches!(bytes, [AUTHORIZED, ..] | [WITH_FIELDS, AUTHORIZED, ..]) {
+            return Err(invalid);
+        }
+        Command::take(bytes).map(Box::new).map_err(|_| invalid)
     }
 }
 

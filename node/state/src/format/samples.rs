@@ -15,6 +15,20 @@ pub(super) fn samples() -> Samples {
     [nodes(), sessions(), publishes(), backlogs(), settings(), streams(), work_queues()].concat()
 }
 
+/// What format 1 cannot express.
+pub(super) fn samples_since_0_3() -> Samples {
+    let revision = SecretHash::of(b"secret").revision();
+    let claim = Claim { login: Some(login("ann", "web")), credential: Some(revision), ..persistent("c") };
+    let publish = Publish { user: Some("ann".into()), ..Publish::new(message()) };
+    let key = ApiCredential::Key { name: "ci".into(), revision };
+    let authorized = |credential, command| Command::Authorized { credential, command: Box::new(command) };
+    vec![
+        ("ClaimWithCredential", Command::Claim(claim)),
+        ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
+        ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
+    ]
+}
+
 fn message() -> Arc<Message> {
     Arc::new(Message { expires_at_ms: 5_000, ..retained("a/b", "payload", 2) })
 }

@@ -6,7 +6,7 @@
 
 use auth::User;
 
-use super::commands::{Row, commands, members, put, raw, shape, take};
+use super::commands::{Row, commands, members, nested, put, raw, shape, take};
 use super::fields::{FieldError, Fields, decode, fields, is_set};
 use super::snapshot::decode::PlainItem;
 use super::snapshot::items::{Globals, Meta, RetainedItem, WorkQueueItem};
@@ -31,6 +31,7 @@ commands! {
         1 => login since V0_1_SECOND,
         2 => policy since V0_1_SECOND,
         3 => seen since V0_1_THIRD,
+        4 => credential since V0_3,
     });
     [4] since V0_1_FIRST: Release(Release {
         client, incarnation, will, expiry_s, sent;
@@ -145,6 +146,7 @@ commands! {
     [50] since V0_2: SuspendMember { client, incarnation, filter, suspend };
     [51] since V0_2: Usage(report);
     [52] since V0_2: Births(batch);
+    [53] since V0_3: Authorized { credential, command as nested };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.

@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use util::fixture::{Item, first_format, pinned};
 
 use super::fields::FieldError;
-use super::samples::samples;
+use super::samples::{samples, samples_since_0_3};
 use super::v1;
 use crate::{Command, PackError, Unsupported, release};
 
 fn sample(name: &str) -> Command {
-    samples().into_iter().find(|(other, _)| *other == name).expect("a sample").1
+    samples().into_iter().chain(samples_since_0_3()).find(|(other, _)| *other == name).expect("a sample").1
 }
 
 fn encoded_samples(level: u32) -> Vec<Item> {
     let encode = |(name, command): (&str, Command)| (name.to_owned(), command.encode_for(level).expect(name));
-    samples().into_iter().map(encode).collect()
+    let newer = samples_since_0_3().into_iter().filter(|_| level >= release::V0_3);
+    samples().into_iter().chain(newer).map(encode).collect()
 }
 
 fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
@@ -66,6 +67,8 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("FencedLogIn", release::V0_1_SECOND, release::V0_1_THIRD),
         ("UserPublish", release::V0_1_THIRD, release::V0_2),
         ("SetTenant", release::V0_1_THIRD, release::V0_2),
+        ("ClaimWithCredential", release::V0_2, release::V0_3),
+        ("AuthorizedWithoutKeys", release::V0_2, release::V0_3),
     ] {
         let command = sample(name);
         assert_eq!(command.encode_for(level).map_err(|error| error.needed), Err(needed), "{name}");
@@ -106,4 +109,11 @@ fn a_truncated_command_is_an_error() {
             assert!(Command::take(&mut &bytes[..len]).is_err(), "{name}, {len} bytes");
         }
     }
+}
+
+#[test]
+fn credentials_do_not_nest() {
+    let command = Box::new(sample("AuthorizedWithoutKeys"));
+    let twice = Command::Authorized { credential: crate::ApiCredential::NoKeys, command };
+    assert!(take_whole(&twice.encode()).is_err());
 }

@@ -31,6 +31,7 @@ use crate::sessions::Sessions;
 use crate::sharing::SeededRandom;
 use crate::{
     Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
+    Unchanged,
 };
 
 /// Everything the cluster agrees on.
@@ -243,6 +244,10 @@ impl State {
                 }
             }
             Command::Settings(change) => return self.change_settings(change, cx),
+            Command::Authorized { credential, .. } if !cluster.accepts(credential) => {
+                return Outcome::Unchanged(Unchanged::Revoked);
+            }
+            Command::Authorized { command, .. } => return self.command(command, cx),
 
             Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
             Command::Release(release) => return self.claim_handler(cx).release(release),

@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
+use auth::CredentialRevision;
 use serde::{Deserialize, Serialize};
 
 use crate::{Incarnation, Login, QueueSeq, Will, WillFate};
@@ -24,6 +25,8 @@ pub struct Claim {
     /// The last incarnation that the origin had applied when CONNECT arrived. The claim is stale if it would displace a
     /// newer one. Claims of the origin itself do not count: they reach the log in order.
     pub seen: Option<Incarnation>,
+    /// Of the stored password or verifier that the `login` has proved. The claim is refused if that has changed since.
+    pub credential: Option<CredentialRevision>,
 }
 
 impl Claim {
@@ -38,6 +41,7 @@ impl Claim {
             login: None,
             policy: ConflictPolicy::default(),
             seen: None,
+            credential: None,
         }
     }
 

@@ -8,6 +8,7 @@ mod bounded_work;
 mod bounds;
 mod budget;
 mod clock;
+mod credentials;
 mod dedup;
 mod delayed;
 mod delivery;

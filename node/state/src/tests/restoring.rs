@@ -40,6 +40,8 @@ fn sessions_and_messages_are_restored_and_the_old_nodes_are_gone() {
         state.sessions().deliveries("c", incarnation, 0, usize::MAX).items
     };
     assert_eq!(queued(&rig.state), queued(&old));
+    let banned = auth::Banned::Client("c".into());
+    assert_eq!(rig.run(1, Command::Settings(Change::LiftBan { banned })), Outcome::Ok);
     let (incarnation, present) = rig.claim(1, persistent("c"));
     assert!(present && incarnation > old.sessions().client("c").expect("the session").incarnation);
     // Its own QoS 2 publish was not released yet.

@@ -154,7 +154,8 @@ async fn end_clients(node: &Arc<Node>, request: &KickRequest) -> Result<Kicked, 
             let due = Duration::from_secs(n as u64) / request.rate_per_s;
             tokio::time::sleep_until(began + due).await;
             let (node, id, listed) = (node.clone(), client.id.clone(), Some(client.incarnation));
-            kicks.push(env::spawn(async move { end_client(&node, &id, listed, keep_session).await }));
+            let kick = async move { end_client(&node, &id, listed, keep_session).await };
+            kicks.push(env::spawn(broker::inherit_credential(kick)));
         }
         for kick in kicks {
             match kick.await {

@@ -1,0 +1,88 @@
+//! `apply` refuses a claim or an API change whose credential has changed since a node checked it.
+
+use auth::scram::Verifier;
+use auth::{Banned, CredentialRevision, GeneratedPassword, Role, SecretHash, User};
+
+use super::*;
+
+const REVOKED: Outcome = Outcome::Unchanged(Unchanged::Revoked);
+
+/// A user with a new password, and the revisions of a login by password and by SCRAM.
+fn user() -> (User, [CredentialRevision; 2]) {
+    let password = GeneratedPassword::random().expect("randomness");
+    let (hash, verifier): (_, Verifier) = (password.hash(), password.verifier().expect("randomness"));
+    let revisions = [CredentialRevision::of_password(&hash), CredentialRevision::of_verifier(&verifier)];
+    (User { password: Some(hash), scram: Some(verifier.to_string().into()) }, revisions)
+}
+
+fn log_in(rig: &mut Rig, credential: Option<CredentialRevision>) -> Outcome {
+    rig.log_in(1, Claim { credential, ..clean("c") }, login("ann", "web"), ConflictPolicy::default())
+}
+
+fn ban(banned: Banned) -> Change {
+    Change::Ban { banned, reason: "test".into(), for_ms: None }
+}
+
+fn add_key(name: &str, secret: &str, for_ms: Option<u64>) -> Command {
+    let (name, hash) = (name.into(), SecretHash::of(secret.as_bytes()));
+    Command::Settings(Change::AddApiKey { name, role: Role::Admin, hash, for_ms, scope: None, tenant: None })
+}
+
+fn authorized(credential: &ApiCredential, command: Command) -> Command {
+    Command::Authorized { credential: credential.clone(), command: Box::new(command) }
+}
+
+#[test]
+fn a_claim_with_an_old_credential_displaces_nothing() {
+    let name: Arc<str> = "ann".into();
+    let changes = [
+        Change::SetUser { name: name.clone(), user: user().0 },
+        Change::SetUsers { users: [(name.clone(), user().0)].into(), replace: true },
+        Change::RemoveUser { name: name.clone() },
+    ];
+    for change in changes {
+        let (mut rig, (user, revisions)) = (Rig::new(2), user());
+        rig.run(2, Command::Settings(Change::SetUser { name: name.clone(), user }));
+        for revision in revisions {
+            assert!(matches!(log_in(&mut rig, Some(revision)), Outcome::Claimed { .. }));
+        }
+        rig.run(2, Command::Settings(change));
+        let owner = rig.claim(2, persistent("c")).0;
+        for revision in revisions {
+            assert_eq!(log_in(&mut rig, Some(revision)), REVOKED);
+        }
+        assert_eq!(rig.state.sessions().client("c").map(|client| client.incarnation), Some(owner));
+    }
+}
+
+#[test]
+fn a_banned_claim_is_refused_whatever_its_login_method() {
+    let network = Banned::Network("10.0.0.0/24".parse().expect("a network"));
+    for banned in [Banned::Client("c".into()), Banned::User("ann".into()), network] {
+        for (release, is_refused) in [(release::V0_2, false), (release::V0_3, true)] {
+            let mut rig = Rig::at(release).with_nodes(1);
+            rig.run(1, Command::Settings(ban(banned.clone())));
+            assert_eq!(log_in(&mut rig, None) == REVOKED, is_refused, "{banned} at {release}");
+        }
+    }
+}
+
+#[test]
+fn a_change_needs_its_key_to_be_valid_when_it_is_applied() {
+    let key = ApiCredential::Key { name: "ci".into(), revision: SecretHash::of(b"secret").revision() };
+    let remove = || Command::Settings(Change::RemoveApiKey { name: "ci".into() });
+    let expire = Command::Clock { now_ms: 1_000 };
+    for revocation in [vec![remove()], vec![remove(), add_key("ci", "another", None)], vec![expire]] {
+        let mut rig = Rig::new(1);
+        assert_eq!(
+            rig.run(1, authorized(&ApiCredential::NoKeys, add_key("ci", "secret", Some(1_000)))),
+            Outcome::Ok
+        );
+        assert_eq!(rig.run(1, authorized(&ApiCredential::NoKeys, add_key("second", "x", None))), REVOKED);
+        assert_eq!(rig.run(1, authorized(&key, add_key("before", "y", None))), Outcome::Ok);
+        revocation.into_iter().for_each(|command| _ = rig.run(1, command));
+        let keys = rig.state.settings().api_key_count();
+        assert_eq!(rig.run(1, authorized(&key, add_key("after", "z", None))), REVOKED);
+        assert_eq!(rig.state.settings().api_key_count(), keys);
+    }
+}
