@@ -8,9 +8,9 @@ use state::{Address, BY_TOPIC, Record};
 
 /// They follow the publisher's own properties, which are renamed if they have the same names. `ts` is in microseconds,
 /// as in EMQX.
-fn properties(record: &Record, numbers: &[(&str, u64)]) -> Vec<u8> {
+fn properties(record: &Record, numbers: &[(&str, u64)], last: Option<(&str, u64)>) -> Vec<u8> {
     let timestamp = [("ts", record.timestamp_ms().saturating_mul(1000))];
-    let (own, added) = (&record.message.properties, || numbers.iter().chain(&timestamp));
+    let (own, added) = (&record.message.properties, || numbers.iter().chain(&timestamp).chain(&last));
     let mut properties = Vec::with_capacity(own.len());
     stamps::append_renamed(&mut properties, Properties::new(own), |name| {
         added().any(|(added, _)| *added == name)
@@ -27,11 +27,13 @@ fn with_properties(message: &Message, properties: Vec<u8>) -> Message {
 }
 
 pub(crate) fn stream_properties(record: &Record, offset: u64) -> Vec<u8> {
-    properties(record, &[("offset", offset)])
+    properties(record, &[("offset", offset)], None)
 }
 
-pub(crate) fn job_message(record: &Record, job_id: u64, attempt: u32) -> Message {
-    with_properties(&record.message, properties(record, &[("job-id", job_id), ("attempt", attempt.into())]))
+pub(crate) fn job_message(record: &Record, job_id: u64, attempt: u32, fencing_token: Option<u64>) -> Message {
+    let numbers = [("job-id", job_id), ("attempt", attempt.into())];
+    let token = fencing_token.map(|token| ("fencing-token", token));
+    with_properties(&record.message, properties(record, &numbers, token))
 }
 
 /// The message as a session gets it from this address.

@@ -83,7 +83,7 @@ impl HandOut {
             return Err(RETURNED);
         }
         let (job_id, lease) = (placed.job.job_id, placed.job.lease);
-        let mut message = job_message(record, job_id, lease.attempt);
+        let mut message = job_message(record, job_id, lease.attempt, placed.job.fencing_token);
         if is_explicit {
             message.topic =
                 format!("{WORKER_PREFIX}{}/{job_id}/{}/{}", pool.name, lease.attempt, message.topic).into();

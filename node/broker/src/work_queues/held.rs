@@ -18,6 +18,7 @@ pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_millis(JOB_LEASE_MS
 pub(super) struct Leased {
     pub lease: Lease,
     pub job_id: u64,
+    pub fencing_token: Option<u64>,
     /// See [`Assignment::isolated`](state::Assignment::isolated).
     pub is_isolated: bool,
     pub renewed_at: Instant,
@@ -230,6 +231,7 @@ mod tests {
             let job = Leased {
                 lease: Lease { job, attempt: 1 },
                 job_id: job,
+                fencing_token: None,
                 is_isolated: false,
                 renewed_at: self.at(s),
             };

@@ -246,13 +246,17 @@ impl Pool {
         self.settle(lease, result);
     }
 
-    pub(super) fn assigned(&mut self, Assignment { leases, mut isolated, ids, total, .. }: Assignment) {
+    pub(super) fn assigned(
+        &mut self,
+        Assignment { leases, mut isolated, ids, total, first_token, .. }: Assignment,
+    ) {
         let renewed_at = env::now();
         isolated.sort_unstable();
         self.assigned = total;
-        self.waiting.extend(leases.into_iter().map(|lease| Leased {
+        self.waiting.extend((0..).zip(leases).map(|(index, lease)| Leased {
             lease,
             job_id: ids.job_id(lease.job),
+            fencing_token: first_token.map(|first| first.saturating_add(index)),
             is_isolated: isolated.binary_search(&lease.job).is_ok(),
             renewed_at,
         }));

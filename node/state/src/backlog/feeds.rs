@@ -11,6 +11,7 @@ use util::heap;
 use super::date::Date;
 use crate::cow::CowMap;
 use crate::jobs::ids::IdSeed;
+use crate::jobs::tokens::FencingTokens;
 use crate::memory::{CLOSED_CURSOR_BYTES, CURSOR_BYTES};
 use crate::record::{Annotation, FeedId, Offset, Record, Size, Target};
 use crate::{Cluster, Effect, Failure};
@@ -50,6 +51,7 @@ pub(crate) struct Feeds {
     pub counters: Counters,
     pub date: Date,
     pub id_seed: IdSeed,
+    pub fencing_tokens: FencingTokens,
     /// See [`State::erasures`](crate::State::erasures).
     pub erasures: u64,
     by_filter: CowMap<Feed, ArcStr>,

@@ -215,4 +215,10 @@ impl Cluster {
     pub fn checks_credentials(&self) -> bool {
         self.feature_level >= V0_3
     }
+
+    /// Each hand-out of a job has a fencing token.
+    #[inline]
+    pub(crate) fn issues_fencing_tokens(&self) -> bool {
+        self.feature_level >= V0_3
+    }
 }

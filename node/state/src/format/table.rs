@@ -176,6 +176,7 @@ fields! {
         12 => queued_bytes_version since V0_2,
         13 => publish_rates since V0_2,
         14 => births_revision since V0_2,
+        15 => fencing_tokens since V0_3,
     }
     GroupCursor {}
     History {}

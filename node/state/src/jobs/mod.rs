@@ -1,6 +1,7 @@
 //! How nodes and workers refer to the jobs of work queues.
 
 pub(crate) mod ids;
+pub(crate) mod tokens;
 
 use std::sync::Arc;
 
@@ -33,4 +34,6 @@ pub struct Assignment {
     pub ids: IdRanges,
     /// Leases of this queue to this epoch so far, these included.
     pub total: u64,
+    /// The fencing token of the first lease; the others follow it. `None`: some member is too old to count them.
+    pub first_token: Option<u64>,
 }

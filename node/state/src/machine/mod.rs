@@ -103,6 +103,7 @@ impl State {
     ) -> Result<Option<Vec<Outcome>>, PackError> {
         let mut nodes = NodeHandler { cluster: &mut self.cluster, effects };
         let Some(epoch_id) = nodes.accept(pack) else { return Ok(None) };
+        let first_effect = effects.len();
         // A publish to an online session has two: its delivery and a wake-up.
         effects.reserve(2 * pack.commands.len());
         let mut cx = Context {
@@ -135,10 +136,23 @@ impl State {
             self.queues.set_clock(&self.cluster);
             effects.push(Effect::ClockAdvanced { by_ms });
         }
+        if !self.routing.work_queues.is_empty() && self.cluster.issues_fencing_tokens() {
+            self.issue_fencing_tokens(&mut effects[first_effect..]);
+        }
         if cfg!(debug_assertions) {
             self.check_invariants();
         }
         Ok(Some(outcomes))
+    }
+
+    fn issue_fencing_tokens(&mut self, effects: &mut [Effect]) {
+        let feeds = &mut self.queues.feeds;
+        let date_ms = feeds.date.now_ms(self.cluster.clock_ms());
+        for effect in effects {
+            if let Effect::Jobs(assignment) = effect {
+                assignment.first_token = Some(feeds.fencing_tokens.take(assignment.leases.len(), date_ms));
+            }
+        }
     }
 
     /// Compares counters, and recounts only a small state: its cost does not grow with the size of the state.

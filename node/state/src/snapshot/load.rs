@@ -141,6 +141,7 @@ impl Loader {
             queued_bytes_version,
             publish_rates,
             births_revision,
+            fencing_tokens,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -165,6 +166,7 @@ impl Loader {
         queues.feeds.counters = feed_counters;
         queues.feeds.date = date;
         queues.feeds.id_seed = id_seed;
+        queues.feeds.fencing_tokens = fencing_tokens;
         queues.feeds.erasures = erasures;
         routing.usage.queued.version = queued_bytes_version;
         Ok(())

@@ -247,3 +247,34 @@ fn every_job_ends_up_acknowledged_or_as_a_dead_letter() {
         assert_eq!(queue.size().bytes, 0, "seed {seed}");
     }
 }
+
+#[test]
+fn fencing_tokens_increase_with_each_hand_out_and_across_a_restore() {
+    let mut rig = rig(config());
+    let mut tokens = Vec::new();
+    let mut run = |rig: &mut Rig, node, command| {
+        rig.run(node, command);
+        tokens.extend(rig.effects.iter().filter_map(|effect| match effect {
+            Effect::Jobs(assignment) => Some(assignment.first_token.expect("a token")),
+            _ => None,
+        }));
+    };
+    let date = |wall_ms| Command::Date(DateReport { wall_ms, clock_ms: 1_000 });
+    rig.run(1, date(1_800_000_000_000));
+    rig.publish(1, message("jobs/a", "x", 1));
+    let mut backup = restored(&rig.state);
+    // A returned job keeps its attempt, so that cannot serve as a token.
+    for credit in 1..=3 {
+        let returned = vec![(lease(0, 1), JobResult::Returned { delay_ms: 0 })];
+        let report = settle(&rig, returned, credit);
+        run(&mut rig, 2, report);
+        rig.state = restored(&rig.state);
+    }
+    backup.prepare_for_new_cluster(0);
+    let mut rig = Rig { state: backup, ..Rig::default() };
+    rig.up(1);
+    rig.run(1, date(1_800_000_000_001));
+    let report = settle(&rig, Vec::new(), 1);
+    run(&mut rig, 1, report);
+    assert!(tokens.len() == 4 && tokens.is_sorted_by(|a, b| a < b) && tokens[3] < 1 << 53, "{tokens:?}");
+}

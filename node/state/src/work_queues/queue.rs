@@ -312,7 +312,17 @@ impl WorkQueue {
         for ((node, epoch), (leases, isolated)) in by_holder {
             let (name, total) = (Arc::clone(name), self.schedule.assigned((node, epoch)));
             let (feed, ids) = (self.feed, self.ids.clone());
-            effects.push(Effect::Jobs(Assignment { node, epoch, name, feed, leases, isolated, ids, total }));
+            effects.push(Effect::Jobs(Assignment {
+                node,
+                epoch,
+                name,
+                feed,
+                leases,
+                isolated,
+                ids,
+                total,
+                first_token: None,
+            }));
         }
         count
     }

@@ -162,6 +162,7 @@ impl Parts {
             queued_bytes_version: self.queued_bytes.version,
             publish_rates: cluster.publish_rates.clone(),
             births_revision: cluster.births.revision,
+            fencing_tokens: feeds.fencing_tokens,
         }
     }
 

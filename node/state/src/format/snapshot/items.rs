@@ -18,6 +18,7 @@ use crate::births::History;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cluster::wall_clocks::WallClocks;
 use crate::jobs::ids::IdSeed;
+use crate::jobs::tokens::FencingTokens;
 use crate::queues::{BacklogItem, MessageItem};
 use crate::retained::Kept;
 use crate::retained::replay::Revision;
@@ -200,6 +201,8 @@ pub(crate) struct Globals {
     pub publish_rates: BTreeMap<EpochId, Arc<PublishRates>>,
     #[serde(skip)]
     pub births_revision: u64,
+    #[serde(skip)]
+    pub fencing_tokens: FencingTokens,
 }
 
 #[derive(Serialize, Deserialize)]
