@@ -47,6 +47,7 @@ impl LeaderDuties {
                         reported = now;
                         self.node.report_wall_clock();
                     }
+                    self.node.refresh_date();
                     let Some(members) = members_if_leader().filter(|_| self.node.is_alive()) else {
                         last = now;
                         (sweep, delivery) = (None, None);

@@ -38,13 +38,13 @@ impl LogInPolicy {
         self.0.load().conflict_policy
     }
 
-    pub(crate) fn login_of(&self, conn: &Conn, client_id: &str) -> Login {
+    pub(crate) fn login_of(&self, conn: &Conn, client_id: &str, at_ms: u64) -> Login {
         Login {
             user: conn.principal().map_or_else(Arc::default, |principal| principal.name.clone()),
             device: self.device_of(conn, client_id),
             address: conn.address().map(|address| address.ip().to_canonical()),
             listener: conn.listener().into(),
-            at_ms: env::wall_ms(),
+            at_ms,
         }
     }
 

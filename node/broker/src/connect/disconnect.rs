@@ -5,7 +5,6 @@ use std::sync::Arc;
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Ended};
 use state::{Claim, Claimant, Command, Conflict, Departure, Gone, Release, WillFate};
-use util::env;
 
 use super::conflicts::ClientIdConflicts;
 use super::events::ConnectionEvents;
@@ -93,7 +92,7 @@ impl DisconnectHandler {
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
-            self.node.log.propose_deferred(log_off(release, gone(why)));
+            self.node.log.propose_deferred(log_off(&self.node, release, gone(why)));
             return conn.disconnect_recorded();
         }
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.
@@ -107,7 +106,7 @@ impl DisconnectHandler {
                     drop(permit);
                     ended.disconnect_recorded();
                 });
-                let command = log_off(release, why);
+                let command = log_off(&node, release, why);
                 if fires_will {
                     node.log.propose(command, done);
                 } else {
@@ -145,8 +144,8 @@ impl DisconnectHandler {
 }
 
 /// The command that ends a claim.
-pub(super) fn log_off(release: Release, why: Gone) -> Command {
-    Command::Release(Release { departure: Some(Departure { why, at_ms: env::wall_ms() }), ..release })
+pub(super) fn log_off(node: &LocalNode, release: Release, why: Gone) -> Command {
+    Command::Release(Release { departure: Some(Departure { why, at_ms: node.date_ms() }), ..release })
 }
 
 fn gone(why: Ended) -> Gone {

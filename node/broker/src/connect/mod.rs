@@ -176,7 +176,7 @@ impl ConnectHandler {
             expiry_s: request.expiry_s,
             will: request.will.as_ref().map(|will| stored_will(will, conn, &client, &self.stamps)),
             claimant: Claimant::client(request.receive_maximum),
-            login: Some(self.log_ins.login_of(conn, &client)),
+            login: Some(self.log_ins.login_of(conn, &client, self.node.date_ms())),
             policy: self.log_ins.conflict_policy(),
             seen: Some(seen),
             credential: revision.filter(|_| self.node.log.checks_credentials()),
@@ -370,7 +370,7 @@ impl ConnectHandler {
         let release = Release::new(client, incarnation, will);
         let node = self.node.clone();
         self.fan_out.pace_release(release, move |release, permit| {
-            node.log.propose(log_off(release, Gone::Lost), Box::new(move |_| drop(permit)));
+            node.log.propose(log_off(&node, release, Gone::Lost), Box::new(move |_| drop(permit)));
         });
     }
 

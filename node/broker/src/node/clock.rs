@@ -123,6 +123,20 @@ impl LocalNode {
         state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
     }
 
+    /// The cluster's date, in milliseconds since the Unix epoch. The state must not be locked.
+    pub(crate) fn date_ms(&self) -> u64 {
+        self.state().cluster().date_ms(env::wall_ms(), self.clock.now_ms())
+    }
+
+    /// Keeps this node's vote on the cluster's date current, even if it has no publishers. Call this regularly.
+    pub(crate) fn refresh_date(&self) {
+        let report = DateReport { wall_ms: env::wall_ms(), clock_ms: self.clock.now_ms() };
+        let is_due = self.state().cluster().lacks_wall_clock(self.me, report.wall_ms, report.clock_ms);
+        if is_due && self.may_acknowledge() {
+            self.log.propose_deferred(Command::Date(report));
+        }
+    }
+
     /// Gives the commands that follow their timestamp.
     pub(crate) fn report_date(&self) {
         let wall_ms = env::wall_ms();

@@ -184,11 +184,12 @@ impl Streams {
                 .map_err(|why| SyntaxError::Filter(filter.to_owned(), why))?;
         }
         let (stream, filter) = (self.get(name)?, filter.filter(|filter| *filter != "#"));
-        check_reading(&stream, start, filter)?;
+        let date_ms = self.node.date_ms();
+        check_reading(&stream, start, filter, date_ms)?;
         let mut scanner = self.scanner(stream.feed, filter.map(Arc::from));
         scanner.follow(&stream);
         let head = || self.get(name).map(|stream| stream.head.messages);
-        let place = stream.place(start, env::wall_ms());
+        let place = stream.place(start, date_ms);
         let End { before, until_ms } = end;
         let mut end = stream.tail.messages.min(before.unwrap_or(u64::MAX));
         if let Some(ms) = until_ms {
@@ -339,7 +340,7 @@ impl Streams {
             !parsed.end.is_set() || parsed.end.before.is_some_and(|before| before <= stream.tail.messages)
         };
         let stream = self.get(parsed.name).ok().filter(|stream| !conn.is_persistent() && is_applied(stream));
-        let place = stream.map(|stream| stream.place_of(&parsed, start, env::wall_ms()));
+        let place = stream.map(|stream| stream.place_of(&parsed, start, self.node.date_ms()));
         let task = Replay::run(self.clone(), reader.clone(), place, is_resumed);
         // The filter is in the reader twice, in its key, and in the index of listeners.
         let bytes = size_of_val(&task) + size_of::<Reader>() + 4 * whole.len() + READER_OVERHEAD_BYTES;
@@ -402,11 +403,16 @@ impl Streams {
 }
 
 /// Refuses a reader that could never get a message, or would silently skip some.
-pub(crate) fn check_reading(stream: &Stream, start: Start, filter: Option<&str>) -> Result<(), SinkError> {
+pub(crate) fn check_reading(
+    stream: &Stream,
+    start: Start,
+    filter: Option<&str>,
+    date_ms: u64,
+) -> Result<(), SinkError> {
     let (own, next) = (&stream.config.filters, stream.tail.messages);
     match (start, filter) {
         (Start::Offset(offset), _) if offset > next => Err(SinkError::BeyondEnd { offset, next }),
-        (Start::Time(ms), _) if ms > env::wall_ms() + CLOCK_SKEW_MS => Err(SyntaxError::Future.into()),
+        (Start::Time(ms), _) if ms > date_ms + CLOCK_SKEW_MS => Err(SyntaxError::Future.into()),
         (_, Some(filter)) if !own.iter().any(|own| filters_overlap(own, filter)) => Err(SinkError::Disjoint(
             filter.to_owned(),
             own.first().map(ToString::to_string).unwrap_or_default(),
@@ -432,9 +438,10 @@ async fn declared(streams: &Streams, reader: &Reader) -> Option<Place> {
     }
     let mut changes = streams.node.changes();
     while !reader.mailbox.lock().is_stopped {
+        let date_ms = streams.node.date_ms();
         if let Some(stream) = streams.node.state().streams().get(&reader.stream) {
             return Some(match &bounded {
-                Some(parsed) => stream.place_of(parsed, Start::Earliest, env::wall_ms()),
+                Some(parsed) => stream.place_of(parsed, Start::Earliest, date_ms),
                 None => stream.place(Start::Earliest, 0),
             });
         }

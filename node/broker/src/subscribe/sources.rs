@@ -105,8 +105,9 @@ impl Sources {
             }
             (start, _) => start.unwrap_or_default(),
         };
+        let date_ms = self.node.date_ms();
         match self.node.state().streams().get(name) {
-            Some(stream) => check_reading(stream, start, filter).map_err(Refusal::invalid),
+            Some(stream) => check_reading(stream, start, filter, date_ms).map_err(Refusal::invalid),
             None => Err(Refusal::invalid(format!(
                 "stream {name:?} not found: create it with `rookery stream add`"
             ))),

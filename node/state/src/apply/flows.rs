@@ -62,7 +62,7 @@ impl FlowHandler<'_> {
                 };
                 for message in messages.iter().filter(is_current) {
                     queue.append(&name, message, feeds);
-                    feeds.commit(message, clock_ms, &mut self.cx.effects);
+                    feeds.commit(message, self.cluster, &mut self.cx.effects);
                 }
                 Outcome::Ok
             }
@@ -82,7 +82,7 @@ impl FlowHandler<'_> {
                     let (job, reason) = (queue.totals.dead_lettered, FailureReason::Flow);
                     let failure = Failure { job, enqueued_ms: *timestamp_ms, attempts: *attempts, reason };
                     queue.dead.append(message.size_bytes(), failure, feeds);
-                    feeds.commit(message, clock_ms, &mut self.cx.effects);
+                    feeds.commit(message, self.cluster, &mut self.cx.effects);
                     queue.totals.dead_lettered += 1;
                     kept += 1;
                 }

@@ -185,7 +185,7 @@ impl PublishHandler<'_> {
         }
 
         reach.queued += self.append_to_sinks(message, &sinks, source);
-        self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
+        self.queues.feeds.commit(message, self.cluster, &mut self.cx.effects);
         Ok(reach)
     }
 }

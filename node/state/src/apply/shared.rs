@@ -123,7 +123,7 @@ impl<'a> Dispatcher<'a> {
             self.give_and_wake(&full, &queued_message, message, moves, pick);
         } else if durable && message.qos > QoS::AtMostOnce {
             self.wait(&full, &queued_message, message, moves);
-            self.queues.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
+            self.queues.feeds.commit(message, self.cluster, &mut self.cx.effects);
         } else {
             self.no_member(&full, message);
         }

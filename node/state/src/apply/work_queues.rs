@@ -150,7 +150,7 @@ impl WorkHandler<'_> {
                 Failure { job: queue.ids.job_id(job), enqueued_ms, attempts, reason },
                 self.feeds,
             );
-            self.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
+            self.feeds.commit(message, self.cluster, &mut self.cx.effects);
             buried += 1;
         }
         Ok(buried)
@@ -165,7 +165,7 @@ impl WorkHandler<'_> {
                 Err(_) => continue,
             }
             queue.append(name, message, self.feeds);
-            self.feeds.commit(message, self.cluster.clock_ms(), &mut self.cx.effects);
+            self.feeds.commit(message, self.cluster, &mut self.cx.effects);
         }
         queue.assign(name, self.cluster, &mut self.cx.effects);
         Ok(redriven)

@@ -1,12 +1,11 @@
 //! Timestamps for the records of streams and work queues.
 //!
 //! The replicated clock ticks four times a second and is no date. So a node puts its wall clock into the log ahead of its
-//! publishes.
+//! publishes, and `apply` corrects it if it differs from [the cluster's](crate::Cluster::date_ms).
 
 use serde::{Deserialize, Serialize};
 
-/// Timestamps do not go back by less than this. A larger step corrects a wrong clock, which must not fix all later
-/// timestamps in the future.
+/// A last timestamp that is further ahead of the date comes from a wrong clock.
 const CORRECTION_MS: u64 = 60_000;
 
 /// A node's wall clock and its estimate of the replicated clock, read together.
@@ -28,12 +27,20 @@ impl Date {
         self.report.wall_ms.saturating_add(clock_ms.saturating_sub(self.report.clock_ms))
     }
 
-    pub(super) fn next_timestamp_ms(&mut self, clock_ms: u64) -> u64 {
+    /// A time is found by binary search, so timestamps stand still rather than go back. Older releases let them go back
+    /// at once after a wrong clock.
+    pub(super) fn next_timestamp_ms(&mut self, clock_ms: u64, is_monotonic: bool) -> u64 {
+        self.correct_if(clock_ms, || !is_monotonic);
+        self.last_timestamp_ms = self.last_timestamp_ms.max(self.now_ms(clock_ms));
+        self.last_timestamp_ms
+    }
+
+    /// Lets timestamps that a wrong clock has put in the future return to the date, if they `may_go_back`.
+    pub(crate) fn correct_if(&mut self, clock_ms: u64, may_go_back: impl FnOnce() -> bool) {
         let now_ms = self.now_ms(clock_ms);
-        if now_ms > self.last_timestamp_ms || self.last_timestamp_ms - now_ms > CORRECTION_MS {
+        if self.last_timestamp_ms.saturating_sub(now_ms) > CORRECTION_MS && may_go_back() {
             self.last_timestamp_ms = now_ms;
         }
-        self.last_timestamp_ms
     }
 }
 
@@ -42,11 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_ignore_skew_and_follow_a_correction() {
+    fn timestamps_of_older_releases_ignore_skew_and_follow_a_correction() {
         let mut date = Date::default();
         let mut stamp = |wall_ms, reported_at, clock_ms| {
             date.report = DateReport { wall_ms, clock_ms: reported_at };
-            date.next_timestamp_ms(clock_ms)
+            date.next_timestamp_ms(clock_ms, false)
         };
         assert_eq!(stamp(1_000_000, 120, 0), 1_000_000);
         assert_eq!(stamp(1_000_000, 120, 250), 1_000_130, "a will, without a report of its own");

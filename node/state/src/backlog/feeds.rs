@@ -190,14 +190,17 @@ impl Feeds {
 
     /// Has the node store the message once, if it was appended to any feed.
     #[inline]
-    pub(crate) fn commit(&mut self, message: &Arc<Message>, clock_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn commit(&mut self, message: &Arc<Message>, cluster: &Cluster, effects: &mut Vec<Effect>) {
         if self.targets.is_empty() {
             return;
         }
         let (offset, targets) = (self.counters.next_offset, self.targets.drain(..).collect());
         self.counters.next_offset += 1;
-        let dated =
-            |annotation| Annotation { timestamp_ms: self.date.next_timestamp_ms(clock_ms), ..annotation };
+        let (clock_ms, is_monotonic) = (cluster.clock_ms(), cluster.has_monotonic_timestamps());
+        let dated = |annotation| Annotation {
+            timestamp_ms: self.date.next_timestamp_ms(clock_ms, is_monotonic),
+            ..annotation
+        };
         let annotation = self.annotation.take().map(dated).map(Box::new);
         let record =
             Record { offset, received_ms: clock_ms, targets, message: Arc::clone(message), annotation };

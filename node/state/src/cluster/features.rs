@@ -221,4 +221,10 @@ impl Cluster {
     pub(crate) fn issues_fencing_tokens(&self) -> bool {
         self.feature_level >= V0_3
     }
+
+    /// Timestamps follow the [agreed date](Self::date_ms), and never go back.
+    #[inline]
+    pub(crate) fn has_calendar(&self) -> bool {
+        self.feature_level >= V0_3
+    }
 }

@@ -1,5 +1,6 @@
 //! Cluster control: nodes and their epochs, the clock, the feature level, and the operators' settings.
 
+pub(crate) mod calendar;
 pub(crate) mod clock;
 pub(crate) mod credentials;
 pub(crate) mod drain;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::calendar::Calendar;
 use self::clock::Clock;
 use self::drain::Drain;
 use self::nodes::{EpochId, NodeStatus, Nodes};
@@ -35,6 +37,7 @@ use crate::{Epoch, NodeId, NodeInfo, Pressure};
 pub struct Cluster {
     pub(crate) nodes: Nodes,
     pub(crate) clock: Clock,
+    pub(crate) calendar: Calendar,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.
@@ -115,6 +118,7 @@ impl Cluster {
         self.pressures.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
         self.over_share.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
         self.publish_rates.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
+        self.calendar.offsets_ms.retain(|epoch_id, _| self.nodes.is_up(*epoch_id));
         Some(ended)
     }
 

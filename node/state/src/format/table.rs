@@ -177,6 +177,7 @@ fields! {
         13 => publish_rates since V0_2,
         14 => births_revision since V0_2,
         15 => fencing_tokens since V0_3,
+        16 => calendar since V0_3,
     }
     GroupCursor {}
     History {}

@@ -78,6 +78,7 @@ impl State {
             over_share: _,
             publish_rates: _,
             clock: _,
+            calendar: _,
             feature_level: _,
         } = cluster;
         let of_clients = [

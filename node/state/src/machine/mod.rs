@@ -30,8 +30,8 @@ use crate::routing::Routing;
 use crate::sessions::Sessions;
 use crate::sharing::SeededRandom;
 use crate::{
-    Change, Cluster, Command, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError, QueueMemory,
-    Unchanged,
+    Change, Cluster, Command, DateReport, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError,
+    QueueMemory, Unchanged,
 };
 
 /// Everything the cluster agrees on.
@@ -323,7 +323,12 @@ impl State {
             }
             Command::Draw { filter, max } => self.dispatcher(cx).draw_waiting(filter, *max),
 
-            Command::Date(report) => self.queues.feeds.date.report = *report,
+            &Command::Date(DateReport { wall_ms, clock_ms }) => {
+                let (date, was_monotonic) = (&mut self.queues.feeds.date, cluster.has_monotonic_timestamps());
+                cluster.wall_clock_read(cx.epoch_id, wall_ms, clock_ms);
+                date.report = DateReport { wall_ms: cluster.date_ms(wall_ms, clock_ms), clock_ms };
+                date.correct_if(cluster.clock_ms(), || !was_monotonic && cluster.has_monotonic_timestamps());
+            }
             Command::Reseed { seed, is_clock_step } => {
                 self.queues.feeds.id_seed.reseed(*seed);
                 if *is_clock_step {
@@ -393,6 +398,10 @@ impl State {
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
         routing.work_queues.tick(cluster, JOBS_PER_TICK, &mut cx.effects);
         routing.dedup.tick(&routing.streams, &routing.work_queues, cluster);
+        if cluster.has_calendar() {
+            let is_unobserved = || routing.streams.iter().all(|(_, stream)| stream.offsets().is_empty());
+            queues.feeds.date.correct_if(clock_ms, is_unobserved);
+        }
         cluster.settings.expire(clock_ms);
         cluster.advance_rebalance();
         sessions.superseded.prune();

@@ -64,6 +64,7 @@ impl State {
         self.cluster.nodes = Nodes::default();
         self.cluster.state_budgets.clear();
         self.cluster.rebalance = None;
+        self.cluster.calendar.forget_clocks();
         self.cluster.clock.wall_clocks = WallClocks::default();
         records
     }

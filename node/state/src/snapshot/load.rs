@@ -142,6 +142,7 @@ impl Loader {
             publish_rates,
             births_revision,
             fencing_tokens,
+            calendar,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -151,6 +152,7 @@ impl Loader {
         cluster.clock.wall_clocks = wall_clocks;
         cluster.clock.date_ahead_ms = date_ahead_ms;
         cluster.clock.outage_ms = outage_ms;
+        cluster.calendar = calendar;
         cluster.drains = drains;
         cluster.state_budgets = state_budgets;
         cluster.rebalance = rebalance;

@@ -7,6 +7,7 @@ mod births;
 mod bounded_work;
 mod bounds;
 mod budget;
+mod calendar;
 mod clock;
 mod credentials;
 mod dedup;

@@ -163,6 +163,7 @@ impl Parts {
             publish_rates: cluster.publish_rates.clone(),
             births_revision: cluster.births.revision,
             fencing_tokens: feeds.fencing_tokens,
+            calendar: cluster.calendar.clone(),
         }
     }
 

@@ -15,6 +15,7 @@ use super::decode::{Input, unknown_kind};
 use crate::backlog::date::Date;
 use crate::backlog::feeds::{Counters, Feed};
 use crate::births::History;
+use crate::cluster::calendar::Calendar;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cluster::wall_clocks::WallClocks;
 use crate::jobs::ids::IdSeed;
@@ -203,6 +204,8 @@ pub(crate) struct Globals {
     pub births_revision: u64,
     #[serde(skip)]
     pub fencing_tokens: FencingTokens,
+    #[serde(skip)]
+    pub calendar: Calendar,
 }
 
 #[derive(Serialize, Deserialize)]
