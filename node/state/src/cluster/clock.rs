@@ -1,12 +1,13 @@
-//! The replicated clock, and the session clock that is derived from it.
+//! The replicated clock, and the clocks that are derived from it.
 //!
 //! The replicated clock is a lower bound of elapsed time: it stands still while nothing can be committed, and catches
-//! up afterwards. Clients cannot reconnect during such an outage, so the session clock leaves it out.
+//! up afterwards. Clients cannot reconnect during such an outage, so the session clock leaves it out. The
+//! service clock, which deduplication windows use, also leaves out the downtime of all nodes and their restart.
 
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
-use super::nodes::{EpochId, Nodes};
+use super::nodes::EpochId;
 use super::wall_clocks::WallClocks;
 use crate::NodeId;
 use crate::limits::CLOCK_STEP_MAX_MS;
@@ -26,6 +27,8 @@ pub(crate) struct Clock {
     pub now_ms: u64,
     /// The part of `now_ms` that passed while nothing could be committed.
     pub outage_ms: u64,
+    /// The part of the session clock that passed while no client was served.
+    pub downtime_ms: u64,
     /// How far the wall clocks are ahead of `now_ms`, as the last client's node saw it.
     pub date_ahead_ms: u64,
     pub wall_clocks: WallClocks,
@@ -37,37 +40,11 @@ impl Clock {
         self.now_ms = self.now_ms.saturating_add(elapsed_ms);
     }
 
-    fn advance(&mut self, epoch_id: EpochId, to_ms: u64) {
-        let step_ms = to_ms.saturating_sub(self.now_ms);
-        self.outage_ms = self.outage_ms.saturating_add(step_ms.saturating_sub(CLOCK_STEP_MAX_MS));
-        self.wall_clocks.advanced_by(epoch_id, step_ms);
-        self.tick(step_ms);
-    }
-
     /// `Command::WallClock`.
     pub(crate) fn wall_clock_reported(&mut self, origin: NodeId, epoch_id: EpochId, wall_ms: u64) {
         // The level may have been raised after a node that stayed up answered a restart with this command.
         self.wall_clocks.heard_from(epoch_id);
         self.wall_clocks.told(origin, wall_ms, self.now_ms);
-    }
-
-    /// `Command::ClockReport`. Returns whether it answers the pending restart, and so counts as a tick.
-    pub(crate) fn reported(&mut self, origin: NodeId, epoch_id: EpochId, report: ClockReport) -> bool {
-        let answers = report.restart.is_some() && report.restart == self.wall_clocks.restart_began_ms();
-        if answers {
-            self.advance(epoch_id, report.clock_ms);
-            self.wall_clocks.heard_from(epoch_id);
-        }
-        self.wall_clocks.sample(origin, report.wall_ms, report.clock_ms);
-        answers
-    }
-
-    /// After a stop of all nodes: advances both clocks by the downtime once it is known, and returns it.
-    #[inline]
-    pub(crate) fn settle(&mut self, nodes: &Nodes) -> Option<u64> {
-        let by_ms = self.wall_clocks.verdict(self.now_ms, nodes).filter(|by_ms| *by_ms > 0)?;
-        self.tick(by_ms);
-        Some(by_ms)
     }
 
     /// A node's wall clock shows `at_ms` now.
@@ -86,10 +63,60 @@ impl Cluster {
             // In full, the step would pass for time spent waiting, and end the restart with a reading of any age. The
             // report of the same node follows with a fresh one, and advances the session clock.
             clock.outage_ms = clock.outage_ms.saturating_add(CLOCK_STEP_MAX_MS);
-            clock.advance(epoch_id, limit_ms);
+            self.advance_clock(epoch_id, limit_ms);
         } else {
-            clock.advance(epoch_id, to_ms);
+            self.advance_clock(epoch_id, to_ms);
         }
+    }
+
+    /// `Command::ClockReport`. Returns whether it answers the pending restart, and so counts as a tick.
+    pub(crate) fn clock_reported(&mut self, origin: NodeId, epoch_id: EpochId, report: ClockReport) -> bool {
+        let answers = report.restart.is_some() && report.restart == self.clock.wall_clocks.restart_began_ms();
+        if answers {
+            self.advance_clock(epoch_id, report.clock_ms);
+            self.clock.wall_clocks.heard_from(epoch_id);
+        }
+        self.clock.wall_clocks.sample(origin, report.wall_ms, report.clock_ms);
+        answers
+    }
+
+    fn advance_clock(&mut self, epoch_id: EpochId, to_ms: u64) {
+        let clock = &mut self.clock;
+        let step_ms = to_ms.saturating_sub(clock.now_ms);
+        // A node that waits to learn the time accepts no clients.
+        let is_downtime = step_ms > CLOCK_STEP_MAX_MS || !clock.wall_clocks.is_settled(epoch_id);
+        clock.outage_ms = clock.outage_ms.saturating_add(step_ms.saturating_sub(CLOCK_STEP_MAX_MS));
+        clock.wall_clocks.advanced_by(epoch_id, step_ms);
+        clock.tick(step_ms);
+        if is_downtime {
+            self.count_downtime(step_ms.min(CLOCK_STEP_MAX_MS));
+        }
+    }
+
+    /// After a stop of all nodes: advances the clock by the downtime once it is known, and returns it.
+    #[inline]
+    pub(crate) fn settle_clock(&mut self) -> Option<u64> {
+        let by_ms =
+            self.clock.wall_clocks.verdict(self.clock.now_ms, &self.nodes).filter(|by_ms| *by_ms > 0)?;
+        self.skip_downtime(by_ms);
+        Some(by_ms)
+    }
+
+    /// Advances the clock by a time in which the cluster did not run.
+    pub(crate) fn skip_downtime(&mut self, by_ms: u64) {
+        self.clock.tick(by_ms);
+        self.count_downtime(by_ms);
+    }
+
+    fn count_downtime(&mut self, ms: u64) {
+        if self.has_service_clock() {
+            self.clock.downtime_ms = self.clock.downtime_ms.saturating_add(ms);
+        }
+    }
+
+    /// The clock of deduplication windows, milliseconds. It runs only while a publisher could retry.
+    pub(crate) fn service_clock_ms(&self) -> u64 {
+        self.session_clock_ms().saturating_sub(self.clock.downtime_ms)
     }
 
     /// The replicated clock, milliseconds.

@@ -227,4 +227,10 @@ impl Cluster {
     pub(crate) fn has_calendar(&self) -> bool {
         self.feature_level >= V0_3
     }
+
+    /// Deduplication windows stand still while the whole cluster is down or restarting.
+    #[inline]
+    pub(crate) fn has_service_clock(&self) -> bool {
+        self.feature_level >= V0_3
+    }
 }

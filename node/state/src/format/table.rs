@@ -178,6 +178,7 @@ fields! {
         14 => births_revision since V0_2,
         15 => fencing_tokens since V0_3,
         16 => calendar since V0_3,
+        17 => downtime_ms since V0_3,
     }
     GroupCursor {}
     History {}

@@ -16,4 +16,12 @@ impl FencingTokens {
         self.next = first.saturating_add(count as u64);
         first
     }
+
+    /// Skips what the cluster of a backup may have issued since. While a wrong clock has put the sequence ahead of the
+    /// date, the date alone would not.
+    pub(crate) fn skip(&mut self, away_ms: u64) {
+        if self.next > 0 {
+            self.next = self.next.saturating_add(away_ms.saturating_add(1_000).saturating_mul(1_000));
+        }
+    }
 }

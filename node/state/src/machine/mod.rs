@@ -132,7 +132,7 @@ impl State {
         *effects = cx.effects;
         applied?;
         check_released(self.cluster.feature_level)?;
-        if let Some(by_ms) = self.cluster.clock.settle(&self.cluster.nodes) {
+        if let Some(by_ms) = self.cluster.settle_clock() {
             self.queues.set_clock(&self.cluster);
             effects.push(Effect::ClockAdvanced { by_ms });
         }
@@ -253,7 +253,7 @@ impl State {
                 self.on_tick(cx);
             }
             Command::ClockReport(report) => {
-                if cluster.clock.reported(cx.origin, cx.epoch_id, *report) {
+                if cluster.clock_reported(cx.origin, cx.epoch_id, *report) {
                     self.on_tick(cx);
                 }
             }

@@ -34,7 +34,8 @@ impl State {
         // Other effects are ignored: there is no node to carry them out.
         let mut cx = Context { limits: UNBOUNDED, ..Context::default() };
         self.queues.feeds.id_seed.fork();
-        self.cluster.clock.tick(away_ms);
+        self.queues.feeds.fencing_tokens.skip(away_ms);
+        self.cluster.skip_downtime(away_ms);
         self.queues.set_clock(&self.cluster);
         let nodes: Vec<NodeId> = self.cluster.nodes.statuses().map(|status| status.node).collect();
         for node in nodes {

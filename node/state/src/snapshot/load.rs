@@ -143,6 +143,7 @@ impl Loader {
             births_revision,
             fencing_tokens,
             calendar,
+            downtime_ms,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -152,6 +153,7 @@ impl Loader {
         cluster.clock.wall_clocks = wall_clocks;
         cluster.clock.date_ahead_ms = date_ahead_ms;
         cluster.clock.outage_ms = outage_ms;
+        cluster.clock.downtime_ms = downtime_ms;
         cluster.calendar = calendar;
         cluster.drains = drains;
         cluster.state_budgets = state_budgets;

@@ -264,3 +264,31 @@ fn at_the_capacity_the_largest_owner_loses_its_oldest_ids() {
     assert_eq!(rig.state.dedup_totals(chat(&rig).feed).evicted, 81);
     assert!((0..10).all(|id| !is_new(&mut rig, "ann", id)));
 }
+
+#[test]
+fn a_window_stands_still_while_no_publisher_can_retry() {
+    let without_leader: fn(&mut Rig) = |rig| {
+        rig.run(1, Command::Clock { now_ms: rig.state.cluster().clock_ms() + 10 * WINDOW_MS });
+    };
+    let all_nodes_down: fn(&mut Rig) = |rig| {
+        (1..=2).for_each(|node| _ = rig.run(node, Command::WallClock { wall_ms: 0 }));
+        (1..=2).for_each(|node| rig.up(node));
+        rig.tick(2_000);
+        (1..=2).for_each(|node| _ = rig.run(node, Command::WallClock { wall_ms: 10 * WINDOW_MS }));
+    };
+    let restore: fn(&mut Rig) = |rig| {
+        rig.state.prepare_for_new_cluster(10 * WINDOW_MS);
+        (1..=2).for_each(|node| rig.up(node));
+    };
+    for outage in [without_leader, all_nodes_down, restore] {
+        let mut rig = rig();
+        assert!(is_new(&mut rig, "", "a"));
+        outage(&mut rig);
+        assert!(rig.state.cluster().clock_ms() >= 10 * WINDOW_MS);
+        rig.state = restored(&rig.state);
+        rig.tick(WINDOW_MS - 1);
+        assert!(!is_new(&mut rig, "", "a"));
+        rig.tick(1_000);
+        assert!(is_new(&mut rig, "", "a"));
+    }
+}

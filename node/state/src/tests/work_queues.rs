@@ -250,6 +250,13 @@ fn every_job_ends_up_acknowledged_or_as_a_dead_letter() {
 
 #[test]
 fn fencing_tokens_increase_with_each_hand_out_and_across_a_restore() {
+    for fast_by_ms in [0, 600_000] {
+        assert_tokens_increase(fast_by_ms);
+    }
+}
+
+/// The clock of the first cluster is fast by this much.
+fn assert_tokens_increase(fast_by_ms: u64) {
     let mut rig = rig(config());
     let mut tokens = Vec::new();
     let mut run = |rig: &mut Rig, node, command| {
@@ -260,16 +267,18 @@ fn fencing_tokens_increase_with_each_hand_out_and_across_a_restore() {
         }));
     };
     let date = |wall_ms| Command::Date(DateReport { wall_ms, clock_ms: 1_000 });
-    rig.run(1, date(1_800_000_000_000));
+    (1..=2).for_each(|node| _ = rig.run(node, date(1_800_000_000_000 + fast_by_ms)));
     rig.publish(1, message("jobs/a", "x", 1));
-    let mut backup = restored(&rig.state);
+    let mut backup = None;
     // A returned job keeps its attempt, so that cannot serve as a token.
     for credit in 1..=3 {
         let returned = vec![(lease(0, 1), JobResult::Returned { delay_ms: 0 })];
         let report = settle(&rig, returned, credit);
         run(&mut rig, 2, report);
         rig.state = restored(&rig.state);
+        backup.get_or_insert_with(|| restored(&rig.state));
     }
+    let mut backup = backup.expect("taken");
     backup.prepare_for_new_cluster(0);
     let mut rig = Rig { state: backup, ..Rig::default() };
     rig.up(1);

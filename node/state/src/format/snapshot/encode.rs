@@ -164,6 +164,7 @@ impl Parts {
             births_revision: cluster.births.revision,
             fencing_tokens: feeds.fencing_tokens,
             calendar: cluster.calendar.clone(),
+            downtime_ms: cluster.clock.downtime_ms,
         }
     }
 

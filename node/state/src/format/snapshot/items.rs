@@ -206,6 +206,8 @@ pub(crate) struct Globals {
     pub fencing_tokens: FencingTokens,
     #[serde(skip)]
     pub calendar: Calendar,
+    #[serde(skip)]
+    pub downtime_ms: u64,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -49,7 +49,7 @@ pub(crate) struct TrackedSink {
 }
 
 fn is_within(window_ms: Option<u64>, at_ms: u64, cluster: &Cluster) -> bool {
-    let age_ms = cluster.session_clock_ms().saturating_sub(at_ms);
+    let age_ms = cluster.service_clock_ms().saturating_sub(at_ms);
     window_ms.is_some_and(|window_ms| age_ms < window_ms.saturating_add(WINDOW_SLACK_MS))
 }
 
@@ -115,7 +115,7 @@ impl Dedup {
             || TrackedSink { sink: sink.clone(), window_ms: None, totals: DedupTotals::default() };
         self.sinks.entry(feed).or_insert_with(untracked).window_ms = Some(window_ms);
         expire(&mut self.table, feed, Some(window_ms), cluster, REMOVED_PER_PUBLISH);
-        let at_ms = cluster.session_clock_ms();
+        let at_ms = cluster.service_clock_ms();
         self.table.insert(RecordedId { partition: Partition { feed, owner }, at_ms, digest });
         self.evict(cluster, REMOVED_PER_PUBLISH);
     }

@@ -21,7 +21,7 @@ pub(super) struct Partition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RecordedId {
     pub(super) partition: Partition,
-    /// By the session clock.
+    /// By the service clock.
     pub(super) at_ms: u64,
     pub(super) digest: Digest,
 }
