@@ -157,6 +157,7 @@ const HARMLESS_ROUTES: &[&str] = &[
     "redriveDeadLetter", "pauseFlow", "resumeFlow", "testFlow", "startTrace", "stopTrace", "removeTrace", "setUser",
     "addUsers", "removeUser", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
     "startRebalance", "stopRebalance", "addTenant", "setTenant", "setUserQuotas", "setSchema", "removeSchema",
+    "getSsoTokens",
 ];
 
 /// A node with a key for each role.

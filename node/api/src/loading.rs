@@ -16,7 +16,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Whether a route below `/api/v1/` needs no more than the placeholder has. Operators use these to watch the node.
 fn is_always_served(route: &str) -> bool {
     let resource = route.split('/').next().unwrap_or_default();
-    matches!(route, "cluster" | "live" | "history" | "me" | "openapi.json")
+    matches!(route, "cluster" | "live" | "history" | "me" | "sso/token" | "openapi.json")
         || matches!(resource, "nodes" | "listeners" | "config" | "log")
 }
 

@@ -188,6 +188,8 @@ fn no_key_of_the_configuration_shows_a_secret() {
     for key in [
         "listeners.tls.key_file",
         "api.token",
+        "api.oidc.client_secret",
+        "api.oidc.client_secret_file",
         "auth.jwt.secret",
         "auth.http.header",
         "auth.database.password",

@@ -5,6 +5,8 @@ import { text } from 'node:stream/consumers';
 import Provider from 'oidc-provider';
 
 export const CLIENT_ID = 'dashboard';
+/** Its secret has characters that HTTP Basic authentication must encode. */
+export const CONFIDENTIAL = { client_id: 'confidential', client_secret: 'only+for:tests/100%' };
 const SCOPES = 'openid profile email';
 const HOUR_S = 3600;
 
@@ -30,15 +32,15 @@ export async function startProvider(redirects, accounts) {
   const lifetime = (context) => account(context)?.lifetime ?? HOUR_S;
   const provider = new Provider(server.url, {
     clients: [
-      {
-        client_id: CLIENT_ID,
-        token_endpoint_auth_method: 'none',
-        grant_types: ['authorization_code', 'refresh_token'],
-        id_token_signed_response_alg: 'ES256',
-        redirect_uris: redirects,
-        post_logout_redirect_uris: redirects,
-      },
-    ],
+      { client_id: CLIENT_ID, token_endpoint_auth_method: 'none' },
+      { ...CONFIDENTIAL, token_endpoint_auth_method: 'client_secret_basic' },
+    ].map((client) => ({
+      ...client,
+      grant_types: ['authorization_code', 'refresh_token'],
+      id_token_signed_response_alg: 'ES256',
+      redirect_uris: redirects,
+      post_logout_redirect_uris: redirects,
+    })),
     jwks: { keys: [key] },
     cookies: { keys: ['only for tests'] },
     pkce: { required: () => true },
@@ -85,7 +87,8 @@ export async function startProvider(redirects, accounts) {
       return response.writeHead(200, { 'content-type': 'text/html' }).end(html(form));
     }
     const accountId = new URLSearchParams(await text(request)).get('account');
-    const grant = new provider.Grant({ accountId, clientId: CLIENT_ID });
+    const { params } = await provider.interactionDetails(request, response);
+    const grant = new provider.Grant({ accountId, clientId: params.client_id });
     grant.addOIDCScope(SCOPES);
     const result = { login: { accountId }, consent: { grantId: await grant.save() } };
     await provider.interactionFinished(request, response, result);

@@ -10,7 +10,7 @@ import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { end, open } from './browser.js';
 import { member, violations } from './checks.js';
-import { CLIENT_ID, listen, startProvider } from './provider.js';
+import { CLIENT_ID, CONFIDENTIAL, listen, startProvider } from './provider.js';
 import { ownCluster, stop } from './servers.js';
 
 const API = 'https://rookery.example/api';
@@ -22,6 +22,7 @@ const accounts = {
   // Many roles make a token of several kilobytes.
   ann: user('ann', ['staff', 'mqtt-admins', ...Array.from({ length: 300 }, (_, n) => `team-${n}`)]),
   ben: user('ben', ['mqtt-admins'], { lifetime: 4 }),
+  cleo: user('cleo', ['mqtt-admins'], { lifetime: 4 }),
   guest: user('guest', ['sales']),
   sensor: user('sensor', ['mqtt-admins'], { audience: 'mqtt' }),
 };
@@ -55,16 +56,18 @@ async function signIn(page, account) {
 
 // The other tests run while one waits for tokens to expire.
 describe('single sign-on', { concurrency: 2, timeout: 180_000 }, () => {
-  let dir, provider, byIdToken, byAccessToken, clusters;
+  let dir, provider, byIdToken, byAccessToken, bySecret, clusters;
 
   before(async () => {
     dir = await mkdtemp(join(tmpdir(), 'rookery-sso-'));
-    [byIdToken, byAccessToken] = [await balancer(), await balancer()];
-    provider = await startProvider([byIdToken.url, byAccessToken.url], accounts);
-    const start = async ({ nodes }, args, settings = []) => {
+    [byIdToken, byAccessToken, bySecret] = [await balancer(), await balancer(), await balancer()];
+    const secretFile = join(dir, 'client-secret');
+    await writeFile(secretFile, `${CONFIDENTIAL.client_secret}\n`);
+    provider = await startProvider([byIdToken.url, byAccessToken.url, bySecret.url], accounts);
+    const start = async ({ nodes }, args, settings = [], clientId = CLIENT_ID) => {
       const all = [
         `issuer=${provider.url}`,
-        `client_id=${CLIENT_ID}`,
+        `client_id=${clientId}`,
         'role_claim=realm_access.roles',
         'roles=staff=viewer,mqtt-admins=admin',
         'leeway_s=1',
@@ -77,12 +80,18 @@ describe('single sign-on', { concurrency: 2, timeout: 180_000 }, () => {
     clusters = await Promise.all([
       start(byIdToken, ['--nodes', '2', '--data-dir', join(dir, 'data')]),
       start(byAccessToken, ['--nodes', '1'], [`audience=${API}`, `authorization_params=resource=${API}`]),
+      start(
+        bySecret,
+        ['--nodes', '2', '--data-dir', join(dir, 'confidential')],
+        [`client_secret_file=${secretFile}`],
+        CONFIDENTIAL.client_id,
+      ),
     ]);
   });
 
   after(async () => {
     await Promise.all((clusters ?? []).map((cluster) => cluster.stop()));
-    for (const server of [provider, byIdToken, byAccessToken]) server?.close();
+    for (const server of [provider, byIdToken, byAccessToken, bySecret]) server?.close();
     await rm(dir, { recursive: true });
   });
 
@@ -130,6 +139,42 @@ describe('single sign-on', { concurrency: 2, timeout: 180_000 }, () => {
     await close();
   });
 
+  test('with a client secret, nodes redeem the code and the refresh token', async () => {
+    const { page, close } = await open(`${bySecret.url}#/access`);
+    const fetched = [];
+    page.on('request', (sent) => sent.resourceType() === 'fetch' && fetched.push(sent.url()));
+    await signIn(page, 'cleo');
+    await signedIn(page, 'cleo', 'admin');
+    accounts.cleo.claims.realm_access.roles = ['staff'];
+    await signedIn(page, 'cleo', 'viewer');
+    accounts.cleo.disabled = true;
+    await alert(page, 'Your session has expired');
+    assert.deepEqual(
+      fetched.filter((url) => url.startsWith(`${provider.url}/`)),
+      [],
+    );
+    await close();
+  });
+
+  test('a forged code is refused and audited', async ({ signal }) => {
+    const grant = {
+      grant_type: 'authorization_code',
+      code: 'forged',
+      code_verifier: 'v'.repeat(43),
+      redirect_uri: bySecret.url,
+    };
+    const response = await fetch(new URL('api/v1/sso/token', bySecret.nodes[0].url), {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify(grant),
+    });
+    assert.equal(response.status, 400);
+    assert.match((await response.json()).error.message, /invalid_grant/);
+    const log = () => readFile(join(dir, 'confidential', 'n1.log'), 'utf8');
+    while (!(await log()).includes('/api/v1/sso/token')) await setTimeout(10, null, { signal });
+    assert.ok(!(await log()).includes(CONFIDENTIAL.client_secret));
+  });
+
   test('a user without a role is told why, and can choose another account', async () => {
     const { page, close } = await open(byIdToken.url, { accessible: true });
     await signIn(page, 'guest');
@@ -149,12 +194,18 @@ describe('single sign-on', { concurrency: 2, timeout: 180_000 }, () => {
     await close();
   });
 
-  test('the page explains a wrong state and an unreachable provider', async () => {
+  test('the page explains a wrong state, a wrong issuer and an unreachable provider', async () => {
     const { page, close } = await open(byIdToken.url);
     await button(page, 'Continue with single sign-on').click();
     await page.getByLabel('Account').waitFor();
     await page.goto(`${byIdToken.url}?${new URLSearchParams({ code: 'c', state: 's', iss: provider.url })}`);
     await alert(page, /Single sign-on failed.*"state"/s);
+    await button(page, 'Continue with single sign-on').click();
+    await page.getByLabel('Account').waitFor();
+    await page.goto(
+      `${byIdToken.url}?${new URLSearchParams({ code: 'c', state: 's', iss: 'https://other.example' })}`,
+    );
+    await alert(page, /Single sign-on failed.*"iss"/s);
     await page.route(`${provider.url}/**`, (route) => route.abort());
     await button(page, 'Continue with single sign-on').click();
     await alert(page, 'Check that the OpenID provider is reachable');

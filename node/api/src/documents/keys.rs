@@ -78,7 +78,7 @@ pub struct Me {
     pub sso: Option<SingleSignOn>,
 }
 
-/// The settings of a public OpenID Connect client.
+/// The settings of the dashboard's OpenID Connect client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SingleSignOn {
     pub issuer: String,
@@ -89,4 +89,52 @@ pub struct SingleSignOn {
     pub authorization_params: BTreeMap<String, String>,
     /// The API expects an access token for this audience; `null`: it expects the ID token.
     pub audience: Option<String>,
+    /// The client has a secret, so grants are redeemed at `POST /api/v1/sso/token` instead of at the provider.
+    #[serde(default)]
+    pub confidential: bool,
+    /// `null` until the node has loaded it.
+    pub metadata: Option<SsoMetadata>,
+}
+
+/// Part of the provider's metadata, as OpenID Connect Discovery defines it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SsoMetadata {
+    pub authorization_endpoint: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end_session_endpoint: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_token_signing_alg_values_supported: Option<Vec<String>>,
+    pub authorization_response_iss_parameter_supported: bool,
+}
+
+/// Body of `POST /api/v1/sso/token`.
+// Not `Debug`: it holds credentials.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "grant_type", rename_all = "snake_case", deny_unknown_fields)]
+pub enum SsoGrant {
+    AuthorizationCode {
+        code: String,
+        /// The PKCE verifier.
+        code_verifier: String,
+        /// As in the authorization request.
+        redirect_uri: String,
+    },
+    RefreshToken {
+        refresh_token: String,
+    },
+}
+
+/// The provider's token response, as OAuth 2.0 defines it.
+// Not `Debug`: it holds credentials.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SsoTokens {
+    pub access_token: String,
+    pub token_type: String,
+    /// Lifetime of the access token, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_token: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refresh_token: Option<String>,
 }

@@ -45,12 +45,15 @@ impl Guard {
                 ErrorKind::Unauthenticated
             }
             // The provider has signed these, so they are not throttled as guesses.
-            Rejection::Claims(_) | Rejection::Audience { .. } | Rejection::DeviceToken => {
-                ErrorKind::Unauthenticated
-            }
-            Rejection::NoRole { .. } | Rejection::NoTenant { .. } | Rejection::UnknownTenant { .. } => {
-                ErrorKind::Unauthorized
-            }
+            Rejection::Claims(_)
+            | Rejection::Audience { .. }
+            | Rejection::Kind { .. }
+            | Rejection::OtherClient(_)
+            | Rejection::DeviceToken => ErrorKind::Unauthenticated,
+            Rejection::NoRole { .. }
+            | Rejection::NoTenant { .. }
+            | Rejection::UnknownTenant { .. }
+            | Rejection::UnverifiedEmail(_) => ErrorKind::Unauthorized,
             Rejection::NoKeys | Rejection::Busy => ErrorKind::Unavailable,
         };
         Err(ApiError::new(kind, message))
@@ -66,7 +69,7 @@ mod tests {
     use auth_backends::jwt::oidc::{Oidc, OidcConfig};
     use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
     use axum::http::Request;
-    use axum::routing::get;
+    use axum::routing::any;
     use axum::{Json, Router};
     use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -91,13 +94,17 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
             let issuer = format!("http://{}", listener.local_addr().expect("bound"));
             let key = Ed25519KeyPair::generate().expect("a key");
-            // Serves as both the metadata and the JWKS.
+            // Serves as the metadata, the JWKS and the token response.
             let document = Json(json!({
                 "issuer": issuer,
                 "jwks_uri": format!("{issuer}/keys"),
+                "authorization_endpoint": format!("{issuer}/authorize"),
+                "token_endpoint": format!("{issuer}/token"),
+                "access_token": "issued",
+                "token_type": "Bearer",
                 "keys": [{"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.public_key())}],
             }));
-            let serve = get(move || std::future::ready(document.clone()));
+            let serve = any(move || std::future::ready(document.clone()));
             let router = if up { Router::new().fallback(serve) } else { Router::new() };
             tokio::spawn(axum::serve(listener, router).into_future());
             Self { issuer, key }
@@ -183,6 +190,31 @@ mod tests {
         {
             assert_eq!(get(path).status(&here).await, status, "{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn anybody_can_redeem_a_grant_but_never_sees_the_client_secret() {
+        let (here, provider) = (Here::new().await, Provider::start(true).await);
+        let config = OidcConfig { client_secret: Some(auth::Password::new(b"hunter2")), ..provider.config() };
+        let oidc = Oidc::open(&config, &Handle::current()).expect("valid");
+        let access = Access { oidc: oidc.map(Arc::new), ..Access::default() };
+        let redeem = |grant| call("POST", "/api/v1/sso/token").from(REMOTE).json(grant);
+        let refresh = json!({"grant_type": "refresh_token", "refresh_token": "r"});
+        let tokens = json!({"access_token": "issued", "token_type": "Bearer"});
+        assert_eq!(redeem(&refresh).of(&access).send(&here).await, (200, tokens));
+        assert_eq!(redeem(&refresh).of(&provider.access()).status(&here).await, 404, "a public client");
+        let invalid = [
+            json!({"grant_type": "client_credentials"}),
+            json!({"grant_type": "refresh_token", "refresh_token": "r", "scope": "admin"}),
+            json!({"grant_type": "authorization_code", "code": "c", "redirect_uri": "https://a.example/"}),
+        ];
+        for grant in &invalid {
+            assert_eq!(redeem(grant).of(&access).status(&here).await, 400, "{grant}");
+        }
+        let (_, me) = call("GET", "/api/v1/me").of(&access).send(&here).await;
+        assert_eq!(me["sso"]["confidential"], true);
+        assert_eq!(me["sso"]["metadata"]["authorization_endpoint"], format!("{}/authorize", provider.issuer));
+        assert!(!me.to_string().contains("hunter2"), "{me}");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,13 @@ impl<T: JsonSchema> Input for Optional<T> {
     }
 }
 
+/// An argument whose rejection the handler deals with.
+impl<T: Input> Input for Result<T, ApiError> {
+    fn describe(operation: &mut Operation<'_>) {
+        T::describe(operation);
+    }
+}
+
 impl Input for TextBody {
     fn describe(operation: &mut Operation<'_>) {
         operation.takes_body("text/plain", json!({ "schema": { "type": "string" } }), true);

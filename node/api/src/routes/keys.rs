@@ -16,7 +16,7 @@ use super::settings::change;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, Me, NewApiKey, SingleSignOn};
+use crate::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, Me, NewApiKey, SingleSignOn, SsoMetadata};
 use crate::members::member_of;
 use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
 use crate::tenancy::{View, ensure_declared};
@@ -60,6 +60,14 @@ fn single_sign_on(oidc: &Oidc) -> SingleSignOn {
         scope: ["openid"].into_iter().chain(scopes).collect::<Vec<_>>().join(" "),
         authorization_params: params.collect(),
         audience: config.audience.clone(),
+        confidential: oidc.is_confidential(),
+        metadata: oidc.sign_in_metadata().map(|metadata| SsoMetadata {
+            authorization_endpoint: metadata.authorization_endpoint,
+            end_session_endpoint: metadata.end_session_endpoint,
+            id_token_signing_alg_values_supported: metadata.id_token_signing_alg_values_supported,
+            authorization_response_iss_parameter_supported: metadata
+                .authorization_response_iss_parameter_supported,
+        }),
     }
 }
 

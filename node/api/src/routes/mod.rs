@@ -21,6 +21,7 @@ pub(super) mod queues;
 mod rebalance;
 pub(super) mod settings;
 mod sinks;
+mod sso;
 pub(super) mod streams;
 pub(super) mod subscriptions;
 mod tenants;
@@ -36,6 +37,7 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use axum::{Extension, Router};
+use broker::audit::Refusals;
 use server::Node;
 
 use super::ErrorKind::{Conflict, NotFound, Timeout, Unsafe};
@@ -542,6 +544,10 @@ fn api() -> Vec<Route> {
             .for_tenants()
             .at_any_level()
             .named("getMe", "Get the caller's identity and role"),
+        post(ANYBODY, sso::TOKEN_PATH, sso::token)
+            .at_any_level()
+            .named("getSsoTokens", "Redeem an authorization code or refresh token with the client secret")
+            .fails(&[NotFound]),
         get(ADMIN, "/api/v1/apikeys", keys::list)
             .about_tenants()
             .named("listApiKeys", "List API keys, without their secrets"),
@@ -573,6 +579,7 @@ pub fn router(node: Arc<Node>, access: Access) -> Router {
         .layer(Extension(Arc::<mqtt::Room>::default()))
         .layer(Extension(Arc::<live::Watch>::default()))
         .layer(Extension(Arc::<topics::tree::Filters>::default()))
+        .layer(Extension(Arc::<Refusals>::default()))
         .layer(Extension(access.oidc.clone()))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn_with_state(Arc::new(Confinement::new(node.clone())), confine))

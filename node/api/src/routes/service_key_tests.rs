@@ -37,7 +37,8 @@ async fn admin(here: &Here, method: &'static str, path: &str, body: Value) -> Va
 #[tokio::test(flavor = "multi_thread")]
 async fn every_other_route_is_forbidden() {
     let here = Here::serving().await;
-    let public = ["getLiveness", "getStartup", "getReadiness", "getHealth", "getMetrics", "getMe"];
+    let public =
+        ["getLiveness", "getStartup", "getReadiness", "getHealth", "getMetrics", "getMe", "getSsoTokens"];
     let groups = ["listGroups", "getGroup", "setGroup", "removeGroup", "listMembers", "changeMembers"];
     for (role, own) in [("publisher", &["publish"][..]), ("groups", &groups[..])] {
         for (name, topic) in [(role.to_owned(), None), (format!("scoped-{role}"), Some("chat/#"))] {

@@ -42,6 +42,13 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("getHealth", "/cluster/healthz", none.clone(), 200, "true"),
         ("getMetrics", "/metrics", none.clone(), 200, "\nrookery_connections 1\n"),
         ("getMe", "/api/v1/me", none.clone(), 200, r#""role":"admin""#),
+        (
+            "getSsoTokens",
+            "/api/v1/sso/token",
+            json!({ "grant_type": "refresh_token", "refresh_token": "r" }),
+            404,
+            "no client secret",
+        ),
         ("getOpenApi", "/api/v1/openapi.json", none.clone(), 200, "getOpenApi"),
         ("getCluster", "/api/v1/cluster", none.clone(), 200, r#""state":"up""#),
         ("watchCluster", "/api/v1/live?events=1", none.clone(), 200, r#""leader":true"#),

@@ -199,7 +199,7 @@ impl Expected {
 }
 
 /// A NumericDate [RFC 7519 2], milliseconds; `None`: there is no such claim.
-fn time_ms(claims: &Map<String, Value>, claim: &str) -> Result<Option<u64>, Failure> {
+pub fn time_ms(claims: &Map<String, Value>, claim: &str) -> Result<Option<u64>, Failure> {
     let Some(value) = claims.get(claim) else { return Ok(None) };
     let seconds = value.as_f64().filter(|seconds| seconds.is_finite()).ok_or(BAD_TIME)?;
     Ok(Some((seconds * 1000.0).clamp(0.0, LATEST_MS) as u64))

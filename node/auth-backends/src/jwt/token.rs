@@ -23,6 +23,8 @@ pub struct Token<'a> {
     pub algorithm: Algorithm,
     /// `kid`: the name of the key that signed it.
     pub key_id: Option<String>,
+    /// `typ`: what kind of token it is.
+    pub media_type: Option<String>,
     /// The signed part.
     pub message: &'a [u8],
     /// In base64url.
@@ -63,7 +65,8 @@ impl<'a> Token<'a> {
         }
         let Some(algorithm) = algorithm.as_str() else { return Some(Err(MALFORMED)) };
         let Some(algorithm) = algorithm_of(algorithm) else { return Some(Err(ALGORITHM)) };
-        Some(Ok(Self { algorithm, key_id, message: message.as_bytes(), signature, claims }))
+        let media_type = header.get("typ").and_then(Value::as_str).map(str::to_owned);
+        Some(Ok(Self { algorithm, key_id, media_type, message: message.as_bytes(), signature, claims }))
     }
 
     /// The claims. Read them only after the signature was verified.

@@ -30,6 +30,8 @@ export const home = new URL('./', document.baseURI).href;
 export const connection = {
   /** The node that is asked; another one than `home` if that is dead. */
   base: home,
+  /** The addresses of all nodes that were last seen up. */
+  members: (): string[] => [],
   /** An API key, or a token of the OpenID provider. */
   key: null as string | null,
   /** Replaces a token that is about to expire. */
@@ -80,10 +82,15 @@ export async function request(
     });
   }
   if (response.ok) return response;
-  const text = await response.text();
-  const failure = parse(text)?.error;
+  const error = await errorOf(response);
   if (response.status === 401) connection.refused(key);
-  throw new ApiError(
+  throw error;
+}
+
+/** The error in a failed response of the API. */
+export async function errorOf(response: Response): Promise<ApiError> {
+  const failure = parse(await response.text())?.error;
+  return new ApiError(
     response.status,
     failure?.code ?? 'internal',
     failure?.message ?? `HTTP ${response.status}`,

@@ -84,6 +84,7 @@ class Live {
   #search: Promise<boolean> | null = null;
 
   constructor() {
+    connection.members = () => this.#addresses;
     connection.recover = () => this.#recover();
   }
 

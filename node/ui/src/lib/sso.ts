@@ -1,6 +1,9 @@
-/** Sign-in with OpenID Connect, as a public client: the authorization code flow with PKCE. No node takes part. */
+/**
+ * Sign-in with OpenID Connect: the authorization code flow with PKCE. A public client talks only to the provider. A
+ * confidential client sends its token requests through a node, which adds the secret.
+ */
 import * as oauth from 'oauth4webapi';
-import { ApiError, home } from './api';
+import { ApiError, connection, errorOf, home } from './api';
 import { secrets } from './storage';
 
 /** The `sso` of `GET /api/v1/me`. */
@@ -11,6 +14,15 @@ export interface SsoSettings {
   authorization_params: Record<string, string>;
   /** `null`: the API expects the ID token. */
   audience: string | null;
+  /** Nodes have a client secret. Like `metadata`, it is absent if the node is of an older release. */
+  confidential?: boolean;
+  metadata?: Pick<
+    oauth.AuthorizationServer,
+    | 'authorization_endpoint'
+    | 'end_session_endpoint'
+    | 'id_token_signing_alg_values_supported'
+    | 'authorization_response_iss_parameter_supported'
+  > | null;
 }
 
 interface Provider {
@@ -31,6 +43,8 @@ export interface Tokens extends Provider {
   /** What the API accepts. */
   bearer: string;
   idToken?: string;
+  /** The `sub` of the ID token. */
+  subject?: string;
   refreshToken?: string;
   /** By the browser's clock, like `expiresAt`, so that its skew does not matter. */
   refreshAt: number;
@@ -62,6 +76,7 @@ function endpoint(address: string | undefined, { issuer }: SsoSettings, query: R
 
 /** Rethrows an error of the library or the provider in a form that the page can show. */
 function failed(error: unknown): never {
+  if (error instanceof ApiError && error.code === 'unreachable') throw error;
   let message = error instanceof Error ? error.message : String(error);
   if (error instanceof oauth.AuthorizationResponseError || error instanceof oauth.ResponseBodyError) {
     message = [error.error, error.error_description].filter(Boolean).join(': ');
@@ -71,13 +86,63 @@ function failed(error: unknown): never {
   throw new ApiError(0, 'sso', message);
 }
 
+async function discover(settings: SsoSettings): Promise<oauth.AuthorizationServer> {
+  // Providers need not allow cross-origin requests for a confidential client.
+  if (settings.confidential && settings.metadata) return { ...settings.metadata, issuer: settings.issuer };
+  const issuer = new URL(settings.issuer);
+  return oauth.processDiscoveryResponse(issuer, await oauth.discoveryRequest(issuer, options(settings)));
+}
+
+/**
+ * Has the first reachable node redeem a grant, and returns the provider's token response. It bypasses `request` and
+ * `connection.recover`, which would wait for the refresh that is calling it.
+ */
+async function redeemAtNode(grant: Record<string, string>): Promise<Response> {
+  for (const base of new Set([connection.base, home, ...connection.members()])) {
+    const response = await fetch(new URL('api/v1/sso/token', base), {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json' },
+      body: JSON.stringify(grant),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+      cache: 'no-store',
+      credentials: 'omit',
+    }).catch(() => null);
+    // A proxy answers so for a node that is down.
+    if (response && ![502, 504].includes(response.status)) return response;
+  }
+  throw new ApiError(0, 'unreachable', '');
+}
+
+async function redeemCode(
+  { settings, metadata, state, verifier }: PendingSignIn,
+  query: URLSearchParams,
+): Promise<Response> {
+  // Checks `state`, and `iss` [RFC 9207].
+  const callback = oauth.validateAuthResponse(metadata, client(settings), query, state);
+  if (!settings.confidential) {
+    return oauth.authorizationCodeGrantRequest(
+      metadata,
+      client(settings),
+      oauth.None(),
+      callback,
+      home,
+      verifier,
+      options(settings),
+    );
+  }
+  const response = await redeemAtNode({
+    grant_type: 'authorization_code',
+    code: callback.get('code') ?? '',
+    code_verifier: verifier,
+    redirect_uri: home,
+  });
+  if (!response.ok) throw await errorOf(response);
+  return response;
+}
+
 /** Leaves the page for the provider. `reauthenticate` lets the user choose another account. */
 export async function authorize(settings: SsoSettings, reauthenticate: boolean): Promise<void> {
-  const issuer = new URL(settings.issuer);
-  const metadata = await oauth
-    .discoveryRequest(issuer, options(settings))
-    .then((response) => oauth.processDiscoveryResponse(issuer, response))
-    .catch(failed);
+  const metadata = await discover(settings).catch(failed);
   const pending: PendingSignIn = {
     settings,
     metadata,
@@ -112,20 +177,14 @@ export async function complete(): Promise<Tokens | null> {
   history.replaceState(null, '', home + (pending?.hash ?? ''));
   dispatchEvent(new HashChangeEvent('hashchange'));
   if (!pending) throw new ApiError(0, 'sso', 'this tab did not start the sign-in; try again');
-  const { settings, metadata, state, nonce, verifier } = pending;
+  const { settings, metadata, nonce } = pending;
+  const maxAge = settings.authorization_params.max_age;
   const requestedAt = Date.now();
   try {
-    const response = await oauth.authorizationCodeGrantRequest(
-      metadata,
-      client(settings),
-      oauth.None(),
-      oauth.validateAuthResponse(metadata, client(settings), query, state),
-      home,
-      verifier,
-      options(settings),
-    );
+    const response = await redeemCode(pending, query);
     const result = await oauth.processAuthorizationCodeResponse(metadata, client(settings), response, {
       expectedNonce: nonce,
+      maxAge: maxAge ? Number(maxAge) : undefined,
     });
     return tokensOf({ settings, metadata }, result, requestedAt);
   } catch (error) {
@@ -138,15 +197,20 @@ export async function refresh(tokens: Tokens): Promise<Tokens | null> {
   const { settings, metadata, refreshToken } = tokens;
   if (!refreshToken) return null;
   const requestedAt = Date.now();
-  const response = await oauth.refreshTokenGrantRequest(
-    metadata,
-    client(settings),
-    oauth.None(),
-    refreshToken,
-    options(settings),
-  );
+  const response = settings.confidential
+    ? await redeemAtNode({ grant_type: 'refresh_token', refresh_token: refreshToken })
+    : await oauth.refreshTokenGrantRequest(
+        metadata,
+        client(settings),
+        oauth.None(),
+        refreshToken,
+        options(settings),
+      );
   if (response.status === 400 || response.status === 401) return null;
   const result = await oauth.processRefreshTokenResponse(metadata, client(settings), response);
+  const subject = oauth.getValidatedIdTokenClaims(result)?.sub;
+  // A refresh must not change the user [OpenID Connect Core 12.2].
+  if (subject && tokens.subject && subject !== tokens.subject) return null;
   // A refresh need not return an ID token.
   return settings.audience || result.id_token ? tokensOf(tokens, result, requestedAt) : null;
 }
@@ -165,6 +229,7 @@ function tokensOf(
     ...before,
     bearer: audience ? result.access_token : (result.id_token ?? ''),
     idToken: result.id_token ?? before.idToken,
+    subject: id?.sub ?? before.subject,
     refreshToken: result.refresh_token ?? before.refreshToken,
     refreshAt: requestedAt + Math.max(lifetimeMs - REFRESH_MARGIN_MS, lifetimeMs / 2, 1000),
     expiresAt: requestedAt + lifetimeMs,

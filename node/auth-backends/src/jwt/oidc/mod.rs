@@ -1,9 +1,14 @@
 //! Single sign-on: authenticates callers of the HTTP API by an OpenID provider's tokens.
 
+mod exchange;
 mod identity;
+mod kind;
 mod provider;
+mod secret;
 mod settings;
+mod throttle;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +18,14 @@ use serde_json::{Map, Value};
 use tokio::runtime::Handle;
 use util::env;
 
+pub use exchange::{ExchangeError, Grant, IssuedTokens};
 pub use identity::Identity;
 pub(super) use provider::Provider;
-pub use settings::{OidcConfig, Parameter, RoleMapping};
+pub use provider::SignInMetadata;
+pub use settings::{ClientAuthMethod, OidcConfig, Parameter, RoleMapping};
 
+use self::exchange::ConfidentialClient;
+use self::secret::ClientSecret;
 use super::keyring::{Keyring, Newer, RefreshTimes, Source};
 use super::keys::{ASYMMETRIC, Choice, KeySet};
 use super::token::{self, Token};
@@ -46,6 +55,15 @@ pub enum Rejection {
         "the token is for the audience {found}, but the API requires {required:?}; see api.oidc.audience"
     )]
     Audience { found: String, required: String },
+    #[error("the token is {found}, but the API requires {expected}; see api.oidc.audience")]
+    Kind { found: &'static str, expected: &'static str },
+    #[error("the token belongs to another application, {0}; see api.oidc.allowed_clients")]
+    OtherClient(String),
+    #[error(
+        "the provider has not verified the email address in the token's claim {0:?}; verify it there, or see \
+         api.oidc.assume_email_verified if the provider never sends email_verified"
+    )]
+    UnverifiedEmail(String),
     #[error("the token is also valid for MQTT clients (auth.jwt.audience), so the API does not accept it")]
     DeviceToken,
     #[error(
@@ -72,6 +90,8 @@ pub struct Oidc {
     keys: Keyring,
     /// One check at a time, so that forged tokens take at most one core.
     signatures: ConcurrencyLimit,
+    /// `None` for a public client.
+    confidential: Option<ConfidentialClient>,
 }
 
 impl std::fmt::Debug for Oidc {
@@ -96,9 +116,10 @@ impl Oidc {
         runtime: &Handle,
     ) -> Result<Option<Self>, BadSetting> {
         let Some(provider) = provider(config)?.map(Arc::new) else { return Ok(None) };
+        let confidential = ClientSecret::from_config(config)?.map(ConfidentialClient::new);
         let keys = Keyring::fetched(Source::Provider(provider.clone()), Arc::default(), refresh, runtime);
         let signatures = ConcurrencyLimit::new(1, WAITING_MAX);
-        Ok(Some(Self { config: config.clone(), provider, keys, signatures }))
+        Ok(Some(Self { config: config.clone(), provider, keys, signatures, confidential }))
     }
 
     /// Checks the configuration as [`Oidc::open`] does, and that no token of the dashboard is an MQTT login. Blocks.
@@ -106,6 +127,7 @@ impl Oidc {
     /// # Errors
     /// As of [`Oidc::open`], or `devices` accepts the dashboard's tokens.
     pub fn check(config: &OidcConfig, devices: &JwtConfig) -> Result<(), BadSetting> {
+        ClientSecret::from_config(config)?;
         let audiences = [config.required_audience(), config.client_id.as_str()];
         if provider(config)?.is_some() && identity::admits_to_mqtt(devices, config, &audiences) {
             let what = "auth.jwt would accept the same tokens, so devices and operators could not be told apart: set \
@@ -129,14 +151,44 @@ impl Oidc {
         self.provider.origins()
     }
 
+    /// Whether there is a client secret, so that the dashboard has to use [`Oidc::exchange`].
+    pub fn is_confidential(&self) -> bool {
+        self.confidential.is_some()
+    }
+
+    /// `None` until discovery has succeeded.
+    pub fn sign_in_metadata(&self) -> Option<SignInMetadata> {
+        self.provider.sign_in_metadata()
+    }
+
+    /// Redeems `grant` with the client secret, for the caller at `from`. Cancelling it frees the caller's slot in the
+    /// throttle early, so run it to completion.
+    ///
+    /// # Errors
+    /// There is no secret, the grant is refused, or the provider is unavailable.
+    pub async fn exchange(&self, grant: Grant<'_>, from: IpAddr) -> Result<IssuedTokens, ExchangeError> {
+        let client = self.confidential.as_ref().ok_or(ExchangeError::NoSecret)?;
+        if !self.provider.is_discovered() {
+            match self.keys.refresh() {
+                Newer::Soon(refresh) => refresh.ended().await,
+                Newer::Crowded => return Err(ExchangeError::Busy),
+                Newer::No => {}
+            }
+        }
+        client.exchange(&self.provider, &self.config, grant, from).await
+    }
+
     /// The caller that `text` identifies; `None` if it is not a JWT. `devices` is the `auth.jwt` in force. Waits for the
     /// provider only if no cached key verifies the token.
     pub async fn verify(&self, text: &str, devices: &JwtConfig) -> Option<Result<Identity, Rejection>> {
-        let claims = match Token::parse(text.as_bytes(), TOKEN_MAX_BYTES)? {
-            Ok(token) => self.signed_claims(&token, text).await,
-            Err(failure) => Err(Rejection::Unverified(failure.what)),
+        let token = match Token::parse(text.as_bytes(), TOKEN_MAX_BYTES)? {
+            Ok(token) => token,
+            Err(failure) => return Some(Err(Rejection::Unverified(failure.what))),
         };
-        Some(claims.and_then(|claims| Identity::of(&claims, &self.config, devices, env::wall_ms())))
+        Some(self.signed_claims(&token, text).await.and_then(|claims| {
+            kind::check(token.media_type.as_deref(), &claims, self.config.audience.is_some())?;
+            Identity::of(&claims, &self.config, devices, env::wall_ms())
+        }))
     }
 
     async fn signed_claims(&self, token: &Token<'_>, text: &str) -> Result<Map<String, Value>, Rejection> {
@@ -196,7 +248,8 @@ impl Oidc {
 fn provider(config: &OidcConfig) -> Result<Option<Provider>, BadSetting> {
     let Some(issuer) = &config.issuer else {
         // Otherwise a forgotten issuer would silently leave loopback access open.
-        let is_unused = config.client_id.is_empty() && config.roles.is_empty();
+        let has_secret = config.client_secret.is_some() || config.client_secret_file.is_some();
+        let is_unused = config.client_id.is_empty() && config.roles.is_empty() && !has_secret;
         return if is_unused {
             Ok(None)
         } else {

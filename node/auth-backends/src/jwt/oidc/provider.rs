@@ -11,6 +11,7 @@ use util::text;
 
 use super::super::keyring::{JWKS_MAX_BYTES, download};
 use super::super::keys::KeySet;
+use super::ClientAuthMethod;
 use crate::http::{Client, Url};
 
 /// An OpenID provider.
@@ -25,6 +26,19 @@ pub struct Provider {
 struct Endpoints {
     jwks: Url,
     token: Option<Url>,
+    auth_methods: Option<Vec<String>>,
+    sign_in: Option<SignInMetadata>,
+}
+
+/// The part of the provider's metadata that a browser needs if nodes redeem its grants.
+#[derive(Clone, Debug, Deserialize)]
+pub struct SignInMetadata {
+    pub authorization_endpoint: String,
+    pub end_session_endpoint: Option<String>,
+    pub id_token_signing_alg_values_supported: Option<Vec<String>>,
+    /// [RFC 9207 3]
+    #[serde(default)]
+    pub authorization_response_iss_parameter_supported: bool,
 }
 
 #[derive(Deserialize)]
@@ -32,6 +46,10 @@ struct Metadata {
     issuer: String,
     jwks_uri: String,
     token_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    /// A provider that only issues tokens to services has none.
+    #[serde(flatten)]
+    sign_in: Option<SignInMetadata>,
 }
 
 impl Provider {
@@ -71,6 +89,43 @@ impl Provider {
         origins
     }
 
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub fn is_discovered(&self) -> bool {
+        self.endpoints.load().is_some()
+    }
+
+    pub fn sign_in_metadata(&self) -> Option<SignInMetadata> {
+        self.endpoints.load_full()?.sign_in.clone()
+    }
+
+    /// Where and how to send the client secret. Resolves [`ClientAuthMethod::Auto`].
+    ///
+    /// # Errors
+    /// Discovery has not succeeded, or names no endpoint that can be trusted with the secret.
+    pub fn token_endpoint(&self, method: ClientAuthMethod) -> Result<(Url, ClientAuthMethod), String> {
+        let endpoints = self.endpoints.load_full().ok_or("the provider's metadata is not loaded")?;
+        let url = endpoints.token.clone().ok_or("the provider's metadata has no valid token_endpoint")?;
+        self.require_tls("token_endpoint", &url)?;
+        if method != ClientAuthMethod::Auto {
+            return Ok((url, method));
+        }
+        // The default is Basic [OpenID Connect Discovery 3].
+        let Some(supported) = &endpoints.auth_methods else { return Ok((url, ClientAuthMethod::Basic)) };
+        if supported.iter().any(|name| name == "client_secret_basic") {
+            Ok((url, ClientAuthMethod::Basic))
+        } else if supported.iter().any(|name| name == "client_secret_post") {
+            Ok((url, ClientAuthMethod::Post))
+        } else {
+            Err(format!(
+                "the provider supports only {supported:?}; remove the client secret, or set \
+                 api.oidc.client_auth_method"
+            ))
+        }
+    }
+
     /// Repeats the discovery, since endpoints can move, and downloads the keys.
     ///
     /// # Errors
@@ -94,17 +149,24 @@ impl Provider {
 
     async fn discover(&self) -> Result<Endpoints, String> {
         let document = download(&self.client, &self.discovery).await?;
-        let Metadata { issuer, jwks_uri, token_endpoint } =
+        let Metadata { issuer, jwks_uri, token_endpoint, token_endpoint_auth_methods_supported, sign_in } =
             text::json(&document).map_err(|error| format!("invalid provider metadata: {error}"))?;
         // [OpenID Connect Discovery 4.3]
         if issuer != self.issuer {
             return Err(format!("the provider's issuer is {issuer:?}, which differs from api.oidc.issuer"));
         }
         let jwks = jwks_uri.parse::<Url>().map_err(|error| format!("jwks_uri: {error}"))?;
-        if jwks.is_exposed() || self.discovery.is_encrypted() && !jwks.is_encrypted() {
-            return Err(format!("jwks_uri is {jwks}, but must use https://"));
+        self.require_tls("jwks_uri", &jwks)?;
+        let token = token_endpoint.and_then(|url| url.parse().ok());
+        Ok(Endpoints { jwks, token, auth_methods: token_endpoint_auth_methods_supported, sign_in })
+    }
+
+    /// Plain HTTP is allowed only on loopback, and only if the issuer uses it too.
+    fn require_tls(&self, name: &str, url: &Url) -> Result<(), String> {
+        if url.is_exposed() || self.discovery.is_encrypted() && !url.is_encrypted() {
+            return Err(format!("{name} is {url}, but must use https://"));
         }
-        Ok(Endpoints { jwks, token: token_endpoint.and_then(|url| url.parse().ok()) })
+        Ok(())
     }
 }
 

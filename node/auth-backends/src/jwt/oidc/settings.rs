@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use auth::Role;
-use util::settings::{Unexpected, range, section, written_setting};
+use auth::{Password, Role};
+use util::settings::{Unexpected, range, section, word_setting, written_setting};
 
 section! {
     /// `api.oidc.*`
@@ -13,8 +13,19 @@ section! {
         /// Issuer URL of the OpenID provider, exactly as in its tokens' iss claim. Setting it enables single sign-on for
         /// the dashboard and the API, and ends unauthenticated loopback access. Requires HTTPS, except on loopback.
         issuer: Option<String> = None;
-        /// The dashboard's client ID at the provider. Register it as a public client, without a secret.
+        /// The dashboard's client ID at the provider.
         client_id: String = String::new();
+        /// File with the client secret, for a confidential client. Nodes then redeem authorization codes and refresh
+        /// tokens for the dashboard, and read the file each time. Empty: a public client.
+        client_secret_file: Option<PathBuf> = None;
+        /// The client secret itself, intended for the environment variable ROOKERY__API__OIDC__CLIENT_SECRET.
+        client_secret: Option<Password> = None;
+        /// How the client secret is sent. auto: client_secret_basic, unless the provider's metadata lists only
+        /// client_secret_post.
+        client_auth_method: ClientAuthMethod = ClientAuthMethod::Auto;
+        /// IDs of other clients whose tokens are accepted, such as a command-line tool's. Empty: ID tokens must be
+        /// issued to client_id, and access tokens for audience may be issued to any client.
+        allowed_clients: Vec<String> = Vec::new();
         /// Required value of the aud claim. When set, the dashboard sends its access token. Empty: client_id is
         /// required, and the dashboard sends its ID token.
         audience: Option<String> = None;
@@ -32,8 +43,11 @@ section! {
         /// value: a tenant's name, or "*" for the whole cluster. Empty: roles apply to the whole cluster.
         tenant_claim: Option<String> = None;
         /// The claims that name the user in the audit log and the dashboard. The first one present is used, or else
-        /// sub.
+        /// sub. An email address that is marked as unverified is skipped.
         name_claims: Vec<String> = vec!["preferred_username".to_owned(), "email".to_owned()];
+        /// Let the email claim select a role or tenant although the token has no email_verified claim. Enable it only if
+        /// users cannot choose their address. An address that is marked as unverified is always refused.
+        assume_email_verified: bool = false;
         /// PEM file with the CA certificates for the provider. Empty: the system trust store.
         ca_file: Option<PathBuf> = None;
         /// Allowed clock skew between the provider and this node, in seconds.
@@ -47,6 +61,16 @@ impl OidcConfig {
         self.audience.as_deref().unwrap_or(&self.client_id)
     }
 }
+
+/// How a confidential client authenticates at the token endpoint [OpenID Connect Core 9].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuthMethod {
+    Auto,
+    Basic,
+    Post,
+}
+
+word_setting!(ClientAuthMethod { Auto = "auto", Basic = "client_secret_basic", Post = "client_secret_post" });
 
 /// Grants `role` to tokens whose role claim includes `value`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ mod origins;
 mod rotation;
 mod signer;
 mod sso;
+mod sso_exchange;
 mod verdicts;
 
 use serde_json::{Value, json};

@@ -135,6 +135,12 @@ async fn the_first_usable_name_claim_names_the_caller() {
     for (claims, name) in [
         (json!({"preferred_username": "ann", "email": "a@example.com"}), "ann"),
         (json!({"preferred_username": "a\nb", "email": "a@example.com"}), "a@example.com"),
+        (json!({"email": "a@example.com", "email_verified": false}), "u1"),
+        (
+            json!({"preferred_username": "A@example.com", "email": "a@example.com", "email_verified": "false"}),
+            "u1",
+        ),
+        (json!({"preferred_username": "ann", "email": "a@example.com", "email_verified": false}), "ann"),
         (json!({"email": "a".repeat(256)}), "u1"),
     ] {
         let identity = verify(&oidc, &provider.token(&claims)).await.expect("valid");
@@ -154,6 +160,8 @@ async fn invalid_tokens_are_refused() {
         (provider.token(&json!({"exp": now_s - 31})), "expired"),
         (provider.token(&json!({"exp": null})), "no expiry"),
         (provider.token(&json!({"nbf": now_s + 600})), "not valid yet"),
+        (provider.token(&json!({"iat": now_s + 600})), "in the future"),
+        (provider.token(&json!({"iat": "today"})), "non-numeric"),
         (provider.token(&json!({"sub": null})), "username"),
         (provider.token(&json!({"iss": format!("{}/", provider.issuer)})), "not issued by"),
         (provider.token(&json!({"aud": ["mqtt"]})), r#"["mqtt"], but the API requires "dashboard""#),
@@ -171,6 +179,102 @@ async fn invalid_tokens_are_refused() {
     let oidc = start(&OidcConfig { audience: Some("api".to_owned()), ..provider.config() }, PROMPT);
     assert!(matches!(verify(&oidc, &provider.token(&json!({}))).await, Err(Rejection::Audience { .. })));
     verify(&oidc, &provider.token(&json!({"aud": ["account", "api"]}))).await.expect("valid");
+}
+
+#[tokio::test]
+async fn tokens_of_other_clients_are_refused_unless_allowed() {
+    let provider = Provider::start().await;
+    for (audience, allowed, claims, is_valid) in [
+        (None, None, json!({"azp": "dashboard", "iat": env::wall_ms() / 1000 + 10}), true),
+        (None, None, json!({"aud": ["dashboard"]}), true),
+        (None, None, json!({"aud": ["dashboard", "project"], "azp": "dashboard"}), true),
+        (None, None, json!({"aud": ["dashboard", "account"], "azp": "wiki"}), false),
+        (None, None, json!({"aud": ["dashboard", "wiki"]}), false),
+        (None, None, json!({"azp": "wiki"}), false),
+        (None, None, json!({"azp": ["dashboard"]}), false),
+        (None, None, json!({"client_id": "wiki"}), false),
+        (None, None, json!({"cid": "wiki"}), false),
+        (None, None, json!({"appid": "wiki"}), false),
+        (None, Some("cli"), json!({"aud": ["dashboard", "cli"], "azp": "cli"}), true),
+        (None, Some("cli"), json!({"azp": "wiki"}), false),
+        (Some("api"), None, json!({"aud": ["api", "account"], "azp": "ci"}), true),
+        (Some("dashboard"), None, json!({"azp": "ci"}), true),
+        (Some("api"), Some("ci"), json!({"aud": "api", "client_id": "ci"}), true),
+        (Some("api"), Some("ci"), json!({"aud": "api", "azp": "dashboard"}), true),
+        (Some("api"), Some("ci"), json!({"aud": "api", "azp": "wiki"}), false),
+        (Some("api"), Some("ci"), json!({"aud": "api"}), false),
+    ] {
+        let config = OidcConfig {
+            audience: audience.map(str::to_owned),
+            allowed_clients: allowed.into_iter().map(str::to_owned).collect(),
+            ..provider.config()
+        };
+        let verified = verify(&start(&config, PROMPT), &provider.token(&claims)).await;
+        assert_eq!(verified.is_ok(), is_valid, "{audience:?} {allowed:?} {claims}: {verified:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_declares_another_kind_is_refused() {
+    let provider = Provider::start().await;
+    let by_id_token = start(&provider.config(), PROMPT);
+    let by_access_token =
+        start(&OidcConfig { audience: Some("dashboard".to_owned()), ..provider.config() }, PROMPT);
+    let logout = json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}});
+    for (media_type, claims, accepted) in [
+        ("JWT", json!({}), [true, true]),
+        ("JWT", json!({"typ": "ID"}), [true, false]),
+        ("JWT", json!({"token_use": "id"}), [true, false]),
+        ("JWT", json!({"typ": "Bearer"}), [false, true]),
+        ("at+jwt", json!({}), [false, true]),
+        ("application/AT+JWT", json!({}), [false, true]),
+        ("at+jwt", json!({"typ": "Refresh"}), [false, false]),
+        ("JWT", json!({"typ": "Offline"}), [false, false]),
+        ("JWT", json!({"typ": "Logout"}), [false, false]),
+        ("JWT", json!({"cnf": {"jkt": "thumbprint"}}), [false, false]),
+        ("JWT", logout, [false, false]),
+        ("logout+jwt", json!({}), [false, false]),
+    ] {
+        let header = json!({"alg": "ES256", "kid": "k", "typ": media_type});
+        let token = provider.signer.token_with(Algorithm::ES256, &header, &provider.claims(&claims));
+        let verified = [verify(&by_id_token, &token).await, verify(&by_access_token, &token).await];
+        assert_eq!(verified.map(|it| it.is_ok()), accepted, "{media_type} {claims}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_verified_email_address_selects_a_role_or_tenant() {
+    const ANN: &str = "ann@example.com";
+    let provider = Provider::start().await;
+    // Whether the token is accepted by default, and with `assume_email_verified`.
+    for (claim, claims, accepted) in [
+        ("email", json!({"email_verified": true}), [true, true]),
+        ("email", json!({"email_verified": "true"}), [true, true]),
+        ("email", json!({"xms_edov": true}), [true, true]),
+        ("email", json!({}), [false, true]),
+        ("email", json!({"email_verified": false, "xms_edov": true}), [false, false]),
+        ("email", json!({"email_verified": "false"}), [false, false]),
+        ("email", json!({"xms_edov": "0"}), [false, false]),
+        ("app.example/email", json!({"app.example/email": ANN}), [false, true]),
+        ("user.email", json!({"user": {"email": ANN, "email_verified": true}}), [true, true]),
+        ("upn", json!({"upn": ANN}), [true, true]),
+        ("upn", json!({"upn": ANN, "email_verified": false}), [false, false]),
+        ("roles", json!({"email_verified": false}), [true, true]),
+    ] {
+        let mut claims = claims;
+        claims["email"] = ANN.into();
+        for (assume_email_verified, is_accepted) in [false, true].into_iter().zip(accepted) {
+            let mut config =
+                OidcConfig { role_claim: claim.to_owned(), assume_email_verified, ..provider.config() };
+            config.roles.push(RoleMapping { value: ANN.to_owned(), role: Role::Admin });
+            let refusal = verify(&start(&config, PROMPT), &provider.token(&claims)).await.err();
+            let expected = (!is_accepted).then(|| Rejection::UnverifiedEmail(claim.to_owned()));
+            assert_eq!(refusal, expected, "{claim} {claims} {assume_email_verified}");
+        }
+    }
+    let oidc = start(&OidcConfig { tenant_claim: Some("email".to_owned()), ..provider.config() }, PROMPT);
+    let refused = verify(&oidc, &provider.token(&json!({"email": "*", "email_verified": false}))).await;
+    assert_eq!(refused, Err(Rejection::UnverifiedEmail("email".to_owned())));
 }
 
 #[tokio::test]
@@ -262,6 +366,12 @@ async fn incomplete_and_unsafe_configurations_are_refused() {
         (issuer("id.example"), "issuer"),
         (issuer("https://id.example/.well-known/openid-configuration"), "issuer"),
         (OidcConfig { client_id: String::new(), ..good.clone() }, "client_id"),
+        (OidcConfig { client_secret: Some(auth::Password::new(b"a\nb")), ..good.clone() }, "client_secret"),
+        (
+            OidcConfig { client_secret_file: Some("/nonexistent".into()), ..good.clone() },
+            "client_secret_file",
+        ),
+        (OidcConfig { client_secret: Some(auth::Password::new(b"a")), ..OidcConfig::default() }, "issuer"),
         (OidcConfig { roles: Vec::new(), ..good.clone() }, "roles"),
     ] {
         assert_eq!(Oidc::check(&config, &JwtConfig::default()).expect_err(key).key, key);
