@@ -7,6 +7,7 @@ mod compare;
 #[cfg(feature = "in-memory")]
 mod connected;
 mod curves;
+mod failover;
 mod fleet;
 mod flows;
 mod growth;
@@ -22,17 +23,15 @@ mod streams;
 mod usage;
 mod workloads;
 
+use std::io;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
-use std::{fs, io};
 
 use clap::Parser;
 use clap::builder::RangedU64ValueParser;
-use serde_json::json;
 
 use crate::attack::siege::{self, Siege};
 use crate::cluster::{Cluster, threads};
-use crate::failover::{self, Figures, Role};
 use crate::growth::sockets;
 use crate::reconnect;
 use crate::report::{environment, write_section};
@@ -48,17 +47,8 @@ enum Scenario {
     Page(page::Args),
     /// Throughput, latency, CPU and memory, compared with other brokers or another build.
     Compare(compare::Args),
-    /// Message loss and client-visible delays when nodes are killed with SIGKILL (5 minutes).
-    Failover {
-        /// Which node to kill. With --write, the other roles keep the results of their last run.
-        #[arg(default_values_t = Role::ALL)]
-        roles: Vec<Role>,
-        /// Kills per role.
-        #[arg(long, default_value_t = 10, value_parser = at_least(1))]
-        kills: usize,
-        #[command(flatten)]
-        output: Output,
-    },
+    /// Message loss and client-visible delays when a node is killed (5 minutes), or the leader is sick (90 seconds).
+    Failover(failover::Args),
     /// Kills one of three nodes, so that all its clients reconnect to the others at once.
     Storm {
         #[command(flatten)]
@@ -168,7 +158,7 @@ fn run(scenario: Scenario) -> Failures {
     match scenario {
         Scenario::Page(args) => return page::run(&args),
         Scenario::Compare(args) => return compare::run(args),
-        Scenario::Failover { roles, kills, output } => return failover(&roles, kills, output),
+        Scenario::Failover(args) => return failover::run(&args),
         Scenario::Storm { plan, output } => {
             let outcome = reconnect::run(&mut Cluster::start_with(3, &plan.toml()), plan);
             let (mut failures, p99) = (outcome.failures(), outcome.p99());
@@ -208,26 +198,6 @@ fn run(scenario: Scenario) -> Failures {
         Scenario::Point { curve, size } => println!("{}", connected::point(curve, size)?),
     }
     Ok(Vec::new())
-}
-
-fn failover(roles: &[Role], kills: usize, output: Output) -> Failures {
-    let program = std::env::current_exe()?;
-    let file = |role: Role| program.with_file_name(format!("failover-{role}.json"));
-    let (mut all, mut failures) = (Vec::<Figures>::new(), Vec::new());
-    for role in Role::ALL {
-        if roles.contains(&role) {
-            let figures = failover::measure(&mut Cluster::start(3), role, kills);
-            fs::write(file(role), json!(figures).to_string())?;
-            failures.extend((figures.wrong() > 0).then(|| format!("{role}: {} violations", figures.wrong())));
-            all.push(figures);
-        } else if output.write {
-            let saved =
-                fs::read(file(role)).map_err(|_| io::Error::other(format!("measure {role} first")))?;
-            all.push(serde_json::from_slice(&saved)?);
-        }
-    }
-    output.section("failover", &failover::tables(&all))?;
-    Ok(failures)
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Measures what the death of a node costs clients: real processes, kill -9, and probes that time every answer around
 //! the kill. Meanwhile `rookery failover test` runs against the same cluster and checks that nothing is lost.
-//! `scripts/bench failover --write` writes its section of `docs/benchmarks/resilience.md`.
+//! [`sick`] does the same for a leader that fails without exiting.
+//! `scripts/bench failover --write` writes its sections of `docs/benchmarks/resilience.md`.
 
 mod figures;
 mod kill;
@@ -8,6 +9,7 @@ mod load;
 mod page;
 mod probe;
 mod queue;
+pub mod sick;
 mod takeover;
 mod wills;
 
@@ -29,10 +31,7 @@ const LOAD_RATE: u32 = 100;
 /// When the cluster fails to form, elect or restart.
 pub fn measure(cluster: &mut Cluster, role: Role, kills: usize) -> Figures {
     let mut figures = Figures { role, ..Figures::default() };
-    let addresses = cluster.mqtt_all().iter().map(ToString::to_string).collect::<Vec<_>>();
-    let mut args = vec!["--rate".to_owned(), LOAD_RATE.to_string(), "--mqtt".to_owned()];
-    args.extend(addresses);
-    let load = Load::start(&args);
+    let load = start_load(cluster);
     takeover::measure(cluster, TAKEOVERS.min(kills * 20), &mut figures);
     for turn in 0..kills {
         let victim = match role {
@@ -50,8 +49,20 @@ pub fn measure(cluster: &mut Cluster, role: Role, kills: usize) -> Figures {
         kill::measure(cluster, victim, &mut figures);
         eprintln!("{role} {} of {kills}: n{victim}", turn + 1);
     }
+    figures.checked(&finish_load(load));
+    figures
+}
+
+/// Starts the checked load, with clients on every node.
+fn start_load(cluster: &Cluster) -> Load {
+    let mut args = vec!["--rate".to_owned(), LOAD_RATE.to_string(), "--mqtt".to_owned()];
+    args.extend(cluster.mqtt_all().iter().map(ToString::to_string));
+    Load::start(&args)
+}
+
+/// Stops the checked load and returns its report, which may list violations.
+fn finish_load(load: Load) -> serde_json::Value {
     let (code, report, said) = load.stop();
     assert!(matches!(code, Some(0 | 8)), "the checked load ended with {code:?}: {said}");
-    figures.checked(&report);
-    figures
+    report
 }

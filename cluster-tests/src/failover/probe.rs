@@ -13,10 +13,13 @@ pub const SESSION_EXPIRY_S: u32 = 60;
 /// How often a sink checks whether to stop.
 const SINK_TURN: Duration = Duration::from_millis(200);
 
-/// When each request was sent and answered.
+/// The pause between an answer and the next request, around a kill.
+const KILL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// When each request was sent and answered. One that is still unanswered when its probe stops ends at that time.
 #[derive(Default)]
 pub struct Answers {
-    times: Vec<(Instant, Instant)>,
+    pub times: Vec<(Instant, Instant)>,
     /// Failed attempts. They were repeated, and the time of the answer includes them.
     pub errors: u64,
 }
@@ -38,45 +41,58 @@ impl Answers {
     }
 }
 
-/// Starts a client that sends one request after another, with a short pause in between, and returns after its first
-/// answer. `ask` gets a number that grows with every request.
+/// Starts a [`session_probe`] with a clean session.
 pub fn probe(
     node: SocketAddr,
+    ask: impl FnMut(&mut Client, u64) -> Result<()> + Send + 'static,
+) -> Worker<Answers> {
+    session_probe(node, Options::v5(&fresh("probe")), KILL_INTERVAL, ask)
+}
+
+/// Like [`repeat`], for requests on one connection. It reconnects after a failed attempt.
+pub fn session_probe(
+    node: SocketAddr,
+    options: Options,
+    interval: Duration,
     mut ask: impl FnMut(&mut Client, u64) -> Result<()> + Send + 'static,
 ) -> Worker<Answers> {
-    let mut client = Client::connect(node, &Options::v5(&fresh("probe"))).expect("a probe connects");
-    ask(&mut client, 0).expect("a first answer");
+    let mut connection = None;
+    repeat(interval, move |number| {
+        let mut client = match connection.take() {
+            Some(client) => client,
+            None => Client::connect(node, &options)?,
+        };
+        ask(&mut client, number)?;
+        connection = Some(client);
+        Ok(())
+    })
+}
+
+/// Sends one request after another, `interval` apart, and returns after the first answer. `ask` gets a number that
+/// grows with every request, from 0.
+pub fn repeat(
+    interval: Duration,
+    mut ask: impl FnMut(u64) -> Result<()> + Send + 'static,
+) -> Worker<Answers> {
+    ask(0).expect("a first answer");
     Worker::spawn(move |stop| {
-        let (mut answers, mut client, mut asked) = (Answers::default(), Some(client), None);
+        let mut answers = Answers::default();
+        let mut asked = None;
         while !stop.is_requested() {
             // A retry keeps the number and the start time of its request.
-            let (number, since) = (answers.times.len() as u64 + 1, *asked.get_or_insert_with(Instant::now));
-            match attempt(&mut client, node, |client| ask(client, number)) {
+            let since = *asked.get_or_insert_with(Instant::now);
+            match ask(answers.times.len() as u64 + 1) {
                 Ok(()) => {
                     answers.times.push((since, Instant::now()));
                     asked = None;
                 }
                 Err(_) => answers.errors += 1,
             }
-            wait::pause();
+            wait::pass(interval);
         }
+        answers.times.extend(asked.map(|since| (since, Instant::now())));
         answers
     })
-}
-
-/// Sends a request on the current connection, or on a new one if that was lost.
-fn attempt(
-    client: &mut Option<Client>,
-    node: SocketAddr,
-    ask: impl FnOnce(&mut Client) -> Result<()>,
-) -> Result<()> {
-    let mut connection = match client.take() {
-        Some(connection) => connection,
-        None => Client::connect(node, &Options::v5(&fresh("probe")))?,
-    };
-    ask(&mut connection)?;
-    *client = Some(connection);
-    Ok(())
 }
 
 /// Turns a reason code into a result.
@@ -95,4 +111,28 @@ pub fn sink(node: SocketAddr, filter: &str, persistent: bool) -> Worker<()> {
     Worker::spawn(move |stop| {
         while !stop.is_requested() && matches!(client.recv(SINK_TURN), Ok(_) | Err(Error::Timeout)) {}
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_request_that_is_always_refused_is_one_wait_from_its_first_attempt() {
+        let (attempted, attempts) = mpsc::channel();
+        let probe = repeat(Duration::ZERO, move |number| {
+            if number == 0 {
+                return Ok(());
+            }
+            attempted.send(Instant::now()).expect("the test is listening");
+            granted(0x80)
+        });
+        let times: Vec<Instant> = attempts.iter().take(3).collect();
+        let answers = probe.stop();
+        let [(asked, ended)] = answers.times[..] else { panic!("{:?}", answers.times) };
+        assert!(asked <= times[0] && ended >= times[2]);
+        assert!(answers.errors >= 3);
+    }
 }

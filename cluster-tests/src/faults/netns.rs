@@ -122,6 +122,25 @@ impl Namespaces {
         (1..=self.count).filter(|other| *other != i).for_each(|other| self.cut(i, other));
     }
 
+    /// Drops all packets to a TCP port in namespace `i`, those of established connections too. Outgoing connections
+    /// still work.
+    ///
+    /// # Errors
+    /// When nftables is not installed.
+    pub fn block_port(&self, i: usize, port: u16) -> Result<(), String> {
+        let chain = "add chain inet firewall input { type filter hook input priority 0 ; }";
+        let rule = format!("add rule inet firewall input tcp dport {port} drop");
+        ip(&format!("netns exec {} nft add table inet firewall ; {chain} ; {rule}", self.name(i)))
+    }
+
+    /// Reverts [`block_port`](Self::block_port).
+    ///
+    /// # Errors
+    /// When no port is blocked.
+    pub fn unblock_ports(&self, i: usize) -> Result<(), String> {
+        ip(&format!("netns exec {} nft delete table inet firewall", self.name(i)))
+    }
+
     /// Lets all packets pass.
     pub fn heal(&self) {
         for from in 1..=self.count {
