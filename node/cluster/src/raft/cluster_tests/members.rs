@@ -146,3 +146,24 @@ async fn nodes_join_with_a_token_and_become_voters() {
     assert!(matches!(refused, JoinError::Unreachable(_)), "{refused}");
     assert!(!first.node.status().is_member(4));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_allows_a_removal_before_its_first_acknowledgements() {
+    let nodes = three().await;
+    for round in 0..6 {
+        let old = &nodes[round % 3].node;
+        let new = &nodes[(round + 1) % 3].node;
+        let mut leader = new.leader_changes();
+        let check = async {
+            leader.wait_for(|leader| *leader == Some(new.id())).await.expect("elected");
+            while !new.status().is_leader() {
+                tokio::task::yield_now().await;
+            }
+            new.membership().check_removal(old.id()).await
+        };
+        let (transferred, checked) =
+            tokio::join!(old.leadership().transfer(Some(new.id())), tokio::time::timeout(PATIENCE, check));
+        assert_eq!(transferred, Ok(new.id()));
+        assert_eq!(checked.expect("in time"), Ok(()), "round {round}");
+    }
+}

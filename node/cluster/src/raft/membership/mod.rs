@@ -16,6 +16,7 @@ use util::env;
 
 use super::copies::Copies;
 use super::group::Group;
+use super::health::{ALIVE_MS, is_alive};
 use super::types::PeerNode;
 use super::voting_rules::{self, RemovalError};
 use super::{ChangeError, Leadership, Status, VoterTracker, probe, scoped};
@@ -25,6 +26,7 @@ use crate::peer::Member;
 const CHANGE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit of a membership change, including the wait for another one.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const ACKNOWLEDGEMENT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The nodes that were seen as members, to distinguish a removed node from an unknown one.
 pub(super) type SeenMembers = Mutex<BTreeSet<NodeId>>;
@@ -136,7 +138,7 @@ impl Membership {
         }
         let replacement = self.replacement_for(&status, node, removal).await?;
         if node == self.group.me {
-            if voting_rules::successor(&status).is_none()
+            if voting_rules::successor(&self.group.leading()?).is_none()
                 && let Some(replacement) = replacement
             {
                 self.commit(ChangeMembers::AddVoterIds(BTreeSet::from([replacement])), true).await?;
@@ -212,8 +214,8 @@ impl Membership {
         // Ask them all, because a node that has just died still counts as alive. A change that no quorum confirms would
         // stay half done.
         let copies = Copies::ask(&self.group, status, |member| member != node).await;
-        let peers = self.voters.peers(status, &copies);
-        let mut status = status.clone();
+        let mut status = self.status_once_acknowledged(|member| copies.has_answered(member)).await?;
+        let peers = self.voters.peers(&status, &copies);
         status.followers.retain(|f| f.node == node || copies.has_answered(f.node));
         let replacement = voting_rules::check_removal(&status, &peers, node);
         let is_learner_behind =
@@ -229,6 +231,23 @@ impl Membership {
                 .map_err(|e| ChangeError::Refused(e.to_string()))?;
         }
         Ok(replacement)
+    }
+
+    /// The leader's status, once the members that are known to be running have acknowledged a request of its term. Right
+    /// after an election none has, and all would count as unreachable.
+    async fn status_once_acknowledged(
+        &self,
+        is_running: impl Fn(NodeId) -> bool,
+    ) -> Result<Status, ChangeError> {
+        let deadline = env::now() + Duration::from_millis(ALIVE_MS);
+        loop {
+            let status = self.group.leading()?;
+            let is_settled = status.followers.iter().all(|f| !is_running(f.node) || is_alive(f));
+            if is_settled || env::now() >= deadline {
+                return Ok(status);
+            }
+            tokio::time::sleep(ACKNOWLEDGEMENT_POLL_INTERVAL).await;
+        }
     }
 
     pub(super) async fn commit(
