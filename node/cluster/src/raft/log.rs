@@ -16,7 +16,7 @@ use state::{Epoch, Pack};
 use super::Proposer;
 use super::codec::{self, Entry, LogId, Vote};
 use super::types::{Runtime, TypeConfig};
-use crate::store::{Flushed, LogStore};
+use crate::store::{Flushed, LogStore, ignore_flushed};
 
 /// Bytes of entries in one AppendEntries request, unless a single entry is larger.
 pub const MAX_APPEND_BYTES: usize = 1 << 20;
@@ -212,6 +212,11 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let marker = codec::encode_log_id(Some(&log_id));
+        // openraft sends no heartbeats during this call, so waiting for a slow disk would cause an election. If a crash
+        // undoes the purge of entries that a durable snapshot covers, the log is merely longer.
+        if log_id.index < self.store.range().end {
+            return self.store.purge(log_id.index, marker, ignore_flushed());
+        }
         self.durably(|done| self.store.purge(log_id.index, marker, done)).await
     }
 }
