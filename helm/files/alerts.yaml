@@ -27,6 +27,13 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has lost contact with the quorum and acknowledges nothing. Check its load, and its connectivity to the other nodes' cluster ports."
+      - alert: RookeryNodeStalled
+        expr: rookery_stalled == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is not completing Raft log writes, or not applying committed entries. Check its data volume and its CPU load."
       - alert: RookeryPeerDown
         expr: rookery_peer_up == 0
         for: 2m

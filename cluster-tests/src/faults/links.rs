@@ -49,13 +49,13 @@ pub struct Links {
 
 #[derive(Debug)]
 struct LinkStates {
-    /// By sender, then by receiver.
-    ways: Vec<Vec<watch::Sender<LinkState>>>,
+    /// By the node that dials, then by the node that accepts: the direction of the call, and the way back.
+    ways: Vec<Vec<[watch::Sender<LinkState>; 2]>>,
 }
 
 impl LinkStates {
-    fn follow(&self, from: usize, to: usize) -> watch::Receiver<LinkState> {
-        self.ways[from - 1][to - 1].subscribe()
+    fn follow(&self, from: usize, to: usize) -> [watch::Receiver<LinkState>; 2] {
+        self.ways[from - 1][to - 1].each_ref().map(watch::Sender::subscribe)
     }
 }
 
@@ -65,7 +65,8 @@ impl Links {
     /// # Panics
     /// When an address is in use.
     pub fn start(dir: &Path, peers: &[(SocketAddr, SocketAddr)]) -> Self {
-        let to_all = || peers.iter().map(|_| watch::Sender::new(LinkState::default())).collect();
+        let open = || watch::Sender::new(LinkState::default());
+        let to_all = || peers.iter().map(|_| [open(), open()]).collect();
         let ways = Arc::new(LinkStates { ways: peers.iter().map(|_| to_all()).collect() });
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime for the links");
@@ -88,7 +89,15 @@ impl Links {
     }
 
     pub fn set(&self, from: usize, to: usize, way: LinkState) {
-        self.ways.ways[from - 1][to - 1].send_replace(way);
+        self.ways.ways[from - 1][to - 1][0].send_replace(way);
+        self.ways.ways[to - 1][from - 1][1].send_replace(way);
+    }
+
+    /// Drops all traffic on connections that `from` dials to `to`, as a firewall does. Those that `to` dials still work.
+    pub fn block_dials(&self, from: usize, to: usize) {
+        for way in &self.ways.ways[from - 1][to - 1] {
+            way.send_replace(LinkState { open: false, ..LinkState::default() });
+        }
     }
 
     /// Drops all traffic from `from` to `to`.
@@ -139,7 +148,7 @@ async fn serve(
         let (called, from_address) = listener.accept().await.expect("a connection is accepted");
         // Nothing may pass before the caller is known. If it is gone already, there is nothing to forward.
         let Some(from) = callers.node_of(from_address, front) else { continue };
-        let directions = [ways.follow(from, to), ways.follow(to, from)];
+        let directions = ways.follow(from, to);
         tokio::spawn(forward(called, peer, directions, CHUNKS_IN_TRANSIT));
     }
 }

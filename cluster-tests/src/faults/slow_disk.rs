@@ -33,9 +33,23 @@ impl SlowDisk {
             (self.dir.path().join("slow_fsync.c"), self.dir.path().join(crate::fresh("slow")));
         let program = format!("-DPROGRAM={:?}", program.canonicalize()?);
         let delay = format!("-DDELAY_NS={}", self.delay.as_nanos());
-        run("cc", &["-O1", &program, &delay, "-o", &launcher.to_string_lossy(), &source.to_string_lossy()])
-            .map_err(io::Error::other)?;
+        let dir = format!("-DDELAY_DIR={:?}", self.dir.path());
+        run(
+            "cc",
+            &["-O1", &program, &delay, &dir, "-o", &launcher.to_string_lossy(), &source.to_string_lossy()],
+        )
+        .map_err(io::Error::other)?;
         Ok(launcher)
+    }
+
+    /// Changes the delay of one running process, also for calls that are already waiting.
+    ///
+    /// # Errors
+    /// When the temporary directory is not writable.
+    pub fn set_delay(&self, pid: u32, delay: Duration) -> io::Result<()> {
+        let staged = self.dir.path().join(format!("{pid}.new"));
+        fs::write(&staged, delay.as_nanos().to_string())?;
+        fs::rename(staged, self.dir.path().join(pid.to_string()))
     }
 }
 

@@ -1,4 +1,5 @@
-// Runs PROGRAM with every fsync and fdatasync delayed by DELAY_NS. Both are macros; see slow_disk.rs.
+// Runs PROGRAM with every fsync and fdatasync delayed by DELAY_NS, or by the nanoseconds in the file DELAY_DIR/PID if that
+// exists. The capitalized names are macros; see slow_disk.rs.
 //
 // A seccomp filter reports these system calls to a supervisor process, which lets each continue after the delay. Unlike
 // LD_PRELOAD, this also covers Go and static binaries; unlike ptrace, it does not slow other system calls down.
@@ -10,6 +11,7 @@
 #include <signal.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
@@ -19,6 +21,8 @@
 // Calls are delayed concurrently, as on a network volume. Beyond this many, they wait in the kernel.
 #define PENDING_MAX 1024
 #define NS_PER_S 1000000000
+// A shortened delay takes effect within this time.
+#define POLL_NS (NS_PER_S / 20)
 
 static int64_t now_ns(void) {
     struct timespec now;
@@ -26,10 +30,22 @@ static int64_t now_ns(void) {
     return (int64_t)now.tv_sec * NS_PER_S + now.tv_nsec;
 }
 
-static _Noreturn void supervise(int listener) {
-    static struct { uint64_t id; int64_t due_ns; } pending[PENDING_MAX];
+static int64_t delay_ns(pid_t program) {
+    char path[4096];
+    snprintf(path, sizeof path, "%s/%d", DELAY_DIR, (int)program);
+    FILE *file = fopen(path, "r");
+    if (!file) return DELAY_NS;
+    long long ns;
+    if (fscanf(file, "%lld", &ns) != 1) ns = DELAY_NS;
+    fclose(file);
+    return ns;
+}
+
+static _Noreturn void supervise(int listener, pid_t program) {
+    static struct { uint64_t id; int64_t since_ns; } pending[PENDING_MAX];
     for (size_t head = 0, tail = 0;;) {
-        int64_t left_ns = head == tail ? NS_PER_S : pending[head % PENDING_MAX].due_ns - now_ns();
+        int64_t left_ns = head == tail ? NS_PER_S : pending[head % PENDING_MAX].since_ns + delay_ns(program) - now_ns();
+        if (head != tail && left_ns > POLL_NS) left_ns = POLL_NS;
         if (left_ns <= 0) {
             struct seccomp_notif_resp response = {
                 .id = pending[head++ % PENDING_MAX].id, .flags = SECCOMP_USER_NOTIF_FLAG_CONTINUE};
@@ -42,7 +58,7 @@ static _Noreturn void supervise(int listener) {
         struct seccomp_notif request = {0};
         if (ppoll(&ready, 1, &timeout, NULL) > 0 && ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &request) == 0) {
             pending[tail % PENDING_MAX].id = request.id;
-            pending[tail++ % PENDING_MAX].due_ns = now_ns() + DELAY_NS;
+            pending[tail++ % PENDING_MAX].since_ns = now_ns();
         }
     }
 }
@@ -68,7 +84,7 @@ int main(int argc, char **argv) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         prctl(PR_SET_TIMERSLACK, 1);
         if (getppid() != program) return 0;
-        supervise(listener);
+        supervise(listener, program);
     }
     argv[0] = PROGRAM;
     execv(PROGRAM, argv);

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use cluster_tests::cluster::Cluster;
 use cluster_tests::cluster::cli::run_json;
+use cluster_tests::cluster::{Cluster, Setup};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{
     Ack, AckKind, Client, Error, Options, Packet, Props, Publish, Version, ack, connect, publish, subscribe,
@@ -29,8 +29,8 @@ const ID: u16 = 7;
 enum Cut {
     /// Both others, which continue without it.
     FromAll,
-    /// The leader only; the third node reaches both.
-    FromLeader,
+    /// Both other voters, but not a learner. If it reached a voter, that one would take over as the leader.
+    FromVoters,
     OthersDie,
 }
 
@@ -98,10 +98,14 @@ fn requests(cluster: &Cluster, node: usize, version: Version, topics: &Topics) -
 }
 
 fn all_requests_are_answered(cut: Cut) {
-    let mut cluster = Cluster::linked("");
+    let count = if cut == Cut::FromVoters { 4 } else { 3 };
+    let setup = Setup { linked: true, ..Setup::default() };
+    let mut cluster = Cluster::set_up(count, setup).expect("links work on every machine");
     let leader = cluster.leader();
-    let victim = cluster.follower(&[]);
-    let other = cluster.follower(&[victim]);
+    let members = cluster.status_of(leader).expect("an answer");
+    let learner = (1..=count).find(|i| members.member(&format!("n{i}")).is_some_and(|member| !member.voter));
+    let other = learner.unwrap_or_else(|| cluster.follower(&[]));
+    let victim = cluster.follower(&[other]);
     let topics = Topics { direct: fresh("direct"), logged: fresh("logged"), retained: fresh("retained") };
     let mut readers = [leader, other].map(|node| {
         let mut reader =
@@ -133,7 +137,9 @@ fn all_requests_are_answered(cut: Cut) {
 
     match cut {
         Cut::FromAll => cluster.links().isolate(victim),
-        Cut::FromLeader => cluster.links().cut(victim, leader),
+        Cut::FromVoters => {
+            (1..=count).filter(|i| ![victim, other].contains(i)).for_each(|i| cluster.links().cut(victim, i));
+        }
         Cut::OthersDie => [leader, other].into_iter().for_each(|node| cluster.kill9(node)),
     }
     // The node has not noticed yet and starts to process all requests.
@@ -158,7 +164,7 @@ fn all_requests_are_answered(cut: Cut) {
             (Answer::End, Ok(Packet::Disconnect { code: 0x8b, .. }) | Err(Error::Closed)) => true,
             // The third node may have passed the message on in time.
             (_, Ok(Packet::Ack(Ack { id: ID, code: 0, .. }))) => {
-                cut == Cut::FromLeader && what.contains("direct")
+                cut == Cut::FromVoters && what.contains("direct")
             }
             _ => false,
         };
@@ -178,11 +184,11 @@ fn all_requests_are_answered(cut: Cut) {
     let status = cluster.status_of(victim).expect("an answer");
     assert_eq!(status.leader, None, "{cut:?}");
     let up = names.each_ref().map(|name| status.member(name).expect("a member").up);
-    assert_eq!(up, [false, cut == Cut::FromLeader], "{cut:?}");
+    assert_eq!(up, [false, cut == Cut::FromVoters], "{cut:?}");
     let said = run_json(cluster.api(victim), &["node", "ls"], "");
     let nodes: Value = serde_json::from_str(&said.stdout).expect("JSON");
     let states = nodes.as_array().expect("a list").iter().filter(|node| node["state"] == "up").count();
-    assert_eq!(states, 1 + usize::from(cut == Cut::FromLeader), "{cut:?}: {nodes}");
+    assert_eq!(states, 1 + usize::from(cut == Cut::FromVoters), "{cut:?}: {nodes}");
 
     if cut == Cut::OthersDie {
         cluster.start_all();
@@ -225,8 +231,8 @@ mod heavy {
     }
 
     #[test]
-    fn cut_off_from_the_leader_only() {
-        all_requests_are_answered(Cut::FromLeader);
+    fn cut_off_from_the_voters_but_not_from_a_learner() {
+        all_requests_are_answered(Cut::FromVoters);
     }
 
     #[test]

@@ -118,6 +118,7 @@ mod tls_resumption;
 mod traces;
 mod unique_ids;
 mod upgrade;
+mod watchdog;
 mod websocket;
 mod work_queues;
 mod workers;

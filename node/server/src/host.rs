@@ -66,6 +66,18 @@ impl LeaseHost for Host {
         self.broker.node.declare_down(node, epoch, term);
     }
 
+    fn may_renew(&self) -> bool {
+        self.raft.watchdog().may_renew()
+    }
+
+    fn renewal_arrived(&self, node: NodeId) {
+        self.raft.watchdog().record_renewal(node);
+    }
+
+    fn is_stepping_down(&self) -> bool {
+        self.raft.watchdog().is_stepping_down()
+    }
+
     fn regained(&self) {
         self.broker.gate.lease_regained();
     }

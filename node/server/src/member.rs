@@ -269,6 +269,7 @@ impl Member {
     async fn propose_epoch(&self, draw: fn(&Identity) -> std::io::Result<Epoch>) {
         // Lock before drawing the epoch: two starts must not get the same one, nor be proposed in the wrong order.
         let _one_at_a_time = self.epoch_lock.lock().await;
+        let _pending = self.raft.watchdog().time_epoch_write();
         let mut stop = self.stop.subscribe();
         loop {
             let identity = self.identity.clone();

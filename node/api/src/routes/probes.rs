@@ -76,6 +76,7 @@ fn not_ready(node: &Node) -> Vec<String> {
         None => reasons.push(node.why_not_member()),
         Some(member) => {
             reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
+            reasons.extend(member.raft.watchdog().stall().map(|stall| stall.to_string()));
             let checks = [
                 (
                     member.raft.leadership().present_leader().is_some(),

@@ -10,8 +10,12 @@ use tokio::sync::watch;
 use util::env;
 
 use super::answers::Answers;
+use super::candidacy::Candidacy;
 use super::{ChangeError, Consensus, NodeConfig, Replica, Status, scoped};
 use crate::peer::Channels;
+
+/// A leader that was not heard for this long, which is many heartbeats, no longer counts as present, milliseconds.
+const LEADER_SILENT_MS: u64 = 1_500;
 
 pub(super) struct Group {
     pub me: NodeId,
@@ -20,6 +24,7 @@ pub(super) struct Group {
     pub replica: Arc<dyn Replica>,
     pub channels: Channels,
     pub answers: Arc<Answers>,
+    pub candidacy: Candidacy,
     pub reverted: RevertedLogs,
     pub leader: watch::Receiver<Option<NodeId>>,
     pub runtime: Handle,
@@ -38,6 +43,11 @@ impl Group {
 
     pub(super) fn is_leader(&self) -> bool {
         self.leader() == Some(self.me)
+    }
+
+    /// How long a leader may be silent and still count as present.
+    pub(super) fn leader_silence_ms(&self) -> u64 {
+        LEADER_SILENT_MS.max(3 * self.config.heartbeat_ms)
     }
 
     /// The status, if this node is the leader.

@@ -16,8 +16,6 @@ use super::{ChangeError, scoped, voting_rules};
 const HEARTBEAT_ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a change of leadership may take before it is reported as failed.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// A leader that was not heard for this long, which is many heartbeats, no longer counts as present, milliseconds.
-const LEADER_SILENT_MS: u64 = 1_500;
 
 /// Confirms and transfers leadership. Cheap to clone.
 #[derive(Clone)]
@@ -31,7 +29,7 @@ impl Leadership {
     /// be dead, or this one, even if no quorum follows it any more.
     pub fn present_leader(&self) -> Option<NodeId> {
         let leader = self.group.leader()?;
-        let limit_ms = LEADER_SILENT_MS.max(3 * self.group.config.heartbeat_ms);
+        let limit_ms = self.group.leader_silence_ms();
         let is_present = if leader == self.group.me {
             self.group.status().is_followed(limit_ms)
         } else {

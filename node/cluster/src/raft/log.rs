@@ -16,6 +16,7 @@ use state::{Epoch, Pack};
 use super::Proposer;
 use super::codec::{self, Entry, LogId, Vote};
 use super::types::{Runtime, TypeConfig};
+use super::watchdog::WriteTimer;
 use crate::store::{Flushed, LogStore, ignore_flushed};
 
 /// Bytes of entries in one AppendEntries request, unless a single entry is larger.
@@ -29,11 +30,12 @@ pub struct RaftLog {
     proposer: Option<Proposer>,
     /// Bytes of packs that were read for the state machine, and are not applied yet.
     pub(super) prefetched: Arc<AtomicUsize>,
+    pub(super) writes: WriteTimer,
 }
 
 impl RaftLog {
     pub fn new(store: LogStore) -> Self {
-        Self { store, proposer: None, prefetched: Arc::default() }
+        Self { store, proposer: None, prefetched: Arc::default(), writes: WriteTimer::default() }
     }
 
     /// Notifies this node's proposer, if it asks for that, when one of its packs is on this node's disk.
@@ -84,7 +86,9 @@ impl RaftLog {
     /// Queues a change and waits until it is durable.
     async fn durably(&self, change: impl FnOnce(Flushed) -> io::Result<()>) -> io::Result<()> {
         let (tx, rx) = tokio::sync::oneshot::channel();
+        let pending = self.writes.begin(None);
         change(Box::new(move |result| {
+            drop(pending);
             // The waiter is gone only if its task was cancelled.
             let _ = tx.send(result);
         }))?;
@@ -195,7 +199,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             return Ok(());
         };
         let asked_for = self.newest_asked_for(&entries);
+        let pending = self.writes.begin(Some(first));
         let flushed = move |result: io::Result<()>| {
+            drop(pending);
             let is_stored = result.is_ok();
             callback.io_completed(result);
             if let Some((proposer, epoch, seq)) = asked_for.filter(|_| is_stored) {

@@ -2,6 +2,7 @@
 
 mod answers;
 mod append_pipeline;
+mod candidacy;
 mod catch_up;
 mod change;
 #[cfg(test)]
@@ -46,6 +47,7 @@ mod transfer;
 pub mod types;
 mod voters;
 mod voting_rules;
+mod watchdog;
 mod window;
 pub mod wire;
 
@@ -72,6 +74,7 @@ pub use status::{FollowerStatus, Role, Status};
 pub use stopped::Stopped;
 pub use voters::VoterTracker;
 pub use voting_rules::voters_among;
+pub use watchdog::{Delay, PendingWrite, Stage, Watchdog};
 
 /// openraft with this broker's types.
 pub(crate) type Consensus = openraft::Raft<types::TypeConfig, Machine>;

@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use util::env;
 
 use super::answers::Answers;
+use super::candidacy::Candidacy;
 use super::compaction::{Compactor, DEFAULT_LOG_BYTES};
 use super::discovery::{self, Discovery};
 use super::erasure::Eraser;
@@ -31,7 +32,8 @@ use super::proposer::{Proposer, Route};
 use super::rejoin::{self, Rejoin};
 use super::types::PeerNode;
 use super::{
-    Completeness, Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, scoped, tasks, transfer,
+    Completeness, Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, Watchdog, scoped, tasks,
+    transfer,
 };
 use crate::peer::{Channels, Member};
 use crate::store::{Identity, LogStore};
@@ -140,6 +142,7 @@ struct Inner {
     voters: Arc<VoterTracker>,
     rejoin: Arc<Rejoin>,
     discovery: Arc<Discovery>,
+    watchdog: Arc<Watchdog>,
     proposer: Proposer,
     log: LogStore,
     compactor: Arc<Compactor>,
@@ -185,6 +188,7 @@ impl Node {
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
         let (announced, resets, snapshots) = (network.announced(), network.resets(), machine.snapshots());
         let (growth, applied, catch_ups) = (machine.growth(), machine.applied_changes(), network.catch_ups());
+        let log_writes = log.writes.clone();
         let raft = env::spawn_on(
             &runtime,
             scoped(async move { Consensus::new(me, raft_config, network, log, machine).await }),
@@ -203,6 +207,7 @@ impl Node {
             replica: replica.clone(),
             channels: channels.clone(),
             answers,
+            candidacy: Candidacy::new(raft.clone(), incomplete.is_some()),
             reverted: RevertedLogs::default(),
             leader,
             runtime: runtime.clone(),
@@ -230,14 +235,17 @@ impl Node {
         });
         let spare_bytes = AtomicU64::new(u64::MAX);
         let compactor = Arc::new(Compactor { group: group.clone(), growth, catch_ups, spare_bytes });
-        // One task: several that wake up together also wake a second thread, which finds nothing to do.
+        let watchdog = Arc::new(Watchdog::new(group.clone(), applied.clone(), log_writes));
+        // One task: several that wake up together also wake a second thread, which finds nothing to do. And heartbeats
+        // must not continue while the watchdog is blocked.
         let periodic = {
             let heartbeats = tasks::send_heartbeats(raft.clone(), heartbeat);
             let compaction = compactor.clone().run();
             let maintenance = maintenance::run(Arc::downgrade(&membership));
             let erasure = eraser.clone().run();
+            let watching = watchdog.clone().run();
             async move {
-                tokio::join!(heartbeats, compaction, maintenance, erasure);
+                tokio::join!(heartbeats, compaction, maintenance, erasure, watching);
             }
         };
         let changes =
@@ -256,6 +264,7 @@ impl Node {
             voters,
             rejoin,
             discovery,
+            watchdog,
             proposer,
             log: store,
             compactor,
@@ -284,6 +293,10 @@ impl Node {
         &self.0.discovery
     }
 
+    pub fn watchdog(&self) -> &Arc<Watchdog> {
+        &self.0.watchdog
+    }
+
     pub fn id(&self) -> NodeId {
         self.0.group.me
     }
@@ -299,6 +312,10 @@ impl Node {
     /// What is wrong with this node, for operators. Other nodes may ask for it.
     pub fn trouble(&self) -> Option<String> {
         let noted = self.0.trouble.lock().clone();
+        let noted = match (noted, self.0.watchdog.stall()) {
+            (Some(noted), Some(stall)) => Some(format!("{noted}; {stall}")),
+            (noted, stall) => noted.or_else(|| stall.map(|stall| stall.to_string())),
+        };
         match (noted, self.completeness()) {
             (noted, Completeness::Complete) => noted,
             (None, incomplete) => Some(incomplete.to_string()),

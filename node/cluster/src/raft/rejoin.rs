@@ -146,7 +146,7 @@ impl Rejoin {
             incomplete.get_or_insert(reason);
             is_first
         });
-        self.group.raft.runtime_config().elect(false);
+        self.group.candidacy.set_log_incomplete(true);
         if is_first {
             error!("{forgotten}: it cannot vote or acknowledge until the cluster readmits it");
         }
@@ -200,7 +200,7 @@ impl Rejoin {
         env::blocking(move || identity.set_incomplete(None)).await.map_err(|e| format!("its disk: {e}"))?;
         *is_persisted = false;
         self.incomplete.send_replace(None);
-        self.group.raft.runtime_config().elect(true);
+        self.group.candidacy.set_log_incomplete(false);
         Ok(())
     }
 

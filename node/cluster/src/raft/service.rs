@@ -24,6 +24,7 @@ use super::proposer::Writes;
 use super::scope::scoped;
 use super::transfer::{Damaged, Sink};
 use super::types::{Packed, SnapshotData, TypeConfig};
+use super::watchdog;
 use super::wire::{self, Malformed};
 use crate::peer::{
     Admit, Caller, CallerRun, CheckCapacity, MAX_MESSAGE_BYTES, Member, NotAdmitted, PeerId, Verifier,
@@ -43,6 +44,7 @@ pub fn routes(node: &Node, verifier: &Verifier, check_capacity: CheckCapacity) -
     let joining = membership_server(node.channels().identity().clone(), check_capacity, admit(node));
     Routes::new(InterceptedService::new(server, verifier.clone()))
         .add_service(InterceptedService::new(keys, verifier.clone()))
+        .add_service(InterceptedService::new(watchdog::server(node.watchdog().clone()), verifier.clone()))
         .add_service(joining)
 }
 
@@ -151,7 +153,9 @@ impl Service for Handler {
             if node.rejoin().is_incomplete() {
                 return None;
             }
-            node.leadership().heard.record(env::boot_ms());
+            let now_ms = env::boot_ms();
+            node.leadership().heard.record(now_ms);
+            node.watchdog().record_append(now_ms);
             match wire::append_in(message) {
                 Ok(request) => Some((request, (incoming, node))),
                 Err(e) => {
@@ -218,6 +222,10 @@ impl Service for Handler {
         self.admit(&request).await?;
         let request = request.into_inner();
         wire::check(request.wire, request.group)?;
+        // The other voters then hold an election.
+        if request.to == self.node.id() && self.node.watchdog().is_outlier() {
+            return Err(Status::unavailable("this node is stalled, and declines leadership"));
+        }
         let request = TransferLeaderRequest::new(
             wire::vote_in(request.from_leader)?,
             request.to,

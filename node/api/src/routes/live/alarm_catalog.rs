@@ -46,6 +46,12 @@ const KINDS: &[Kind] = &[
         "A node has had no lease for 1.5 s.",
         "how-to/troubleshooting.md#no-quorum",
     ),
+    per_node(
+        "node_stalled",
+        Critical,
+        "A node's disk or state machine has stalled: for over 1 s while a quorum's has not, or for 10 s.",
+        "how-to/troubleshooting.md#a-node-is-stalled",
+    ),
     shared(
         "peer_unreachable",
         Warning,

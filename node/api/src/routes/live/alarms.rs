@@ -220,6 +220,13 @@ fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
         let help = "check its load, and its connectivity to the other nodes' cluster ports";
         alarms.push(critical("no_lease", text, help));
     }
+    // A full disk has its own alarm.
+    if let Some(stall) = member.raft.watchdog().stall()
+        && !node.disk().is_waiting()
+    {
+        let help = "check the volume that holds node.data_dir, and the node's CPU load";
+        alarms.push(critical("node_stalled", format!("{name} is {stall}"), help).at(stall.ms as f64 / 1e3));
+    }
     let status = member.raft.status();
     let behind = status.committed.unwrap_or(0).saturating_sub(member.raft.applied_index());
     if behind > LAG_MAX {

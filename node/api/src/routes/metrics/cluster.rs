@@ -97,6 +97,9 @@ pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge("rookery_lease_valid", "1 while this node holds a lease and can acknowledge requests", |c, to| {
         to.set(c.member.lease.is_valid());
     }),
+    Entry::gauge("rookery_stalled", "1 while this node's disk or state machine is stalled", |c, to| {
+        to.set(c.member.raft.watchdog().stall().is_some());
+    }),
     Entry::gauge("rookery_draining", "1 while this node is draining", |c, to| {
         to.set(c.member.broker.drain.is_draining());
     }),

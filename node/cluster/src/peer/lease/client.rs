@@ -366,7 +366,7 @@ impl RenewalTask {
             if let Some(epoch) = epoch {
                 let poked = self.lease.renew_now.swap(false, Ordering::AcqRel);
                 report |= self.lease.urgent.swap(false, Ordering::AcqRel);
-                let renewal = (std::mem::take(&mut is_due) || poked).then(|| {
+                let renewal = ((std::mem::take(&mut is_due) || poked) && self.host.may_renew()).then(|| {
                     *next_id += 1;
                     *next_id
                 });

@@ -113,6 +113,16 @@ pub trait LeaseHost: Send + Sync + 'static {
     /// that term. Proposed again under another leader, it could end an epoch whose lease that leader has renewed.
     /// It may be discarded, so it is repeated while the epoch is live.
     fn propose_down(&self, node: NodeId, epoch: Epoch, term: u64);
+    /// Whether this node should ask for renewals now.
+    fn may_renew(&self) -> bool {
+        true
+    }
+    /// On the leader: a renewal has arrived from `node`.
+    fn renewal_arrived(&self, _node: NodeId) {}
+    /// Whether this leader is about to be replaced. Declaring nodes down is then left to its successor.
+    fn is_stepping_down(&self) -> bool {
+        false
+    }
     /// Called when the lease becomes valid, for the first time or again.
     fn regained(&self) {}
     /// The cluster's clock on the leader, milliseconds, which grants carry. `None`: not known.

@@ -129,6 +129,7 @@ impl Core {
         lead.table.report(node, request.epoch, request.applied);
         lead.advance(&view);
         if request.renewal != 0 {
+            self.host.renewal_arrived(node);
             let renewal =
                 Renewal { node, epoch: request.epoch, applied: request.applied, arrived_ms: view.now_ms };
             let mine = lead.waiting.iter().filter(|w| w.stream == stream).count();
@@ -253,7 +254,7 @@ impl Core {
             };
             lead.send(waiting.stream, grant);
         }
-        if !round.succeeded || !ready {
+        if !round.succeeded || !ready || self.host.is_stepping_down() {
             return Vec::new();
         }
         let mut down = lead.table.expired(view.now_ms);
