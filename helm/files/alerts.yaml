@@ -48,6 +48,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} unapplied Raft log entries: it is catching up after a restart, or is too slow. Check its CPU and disk. A node that lags too far stops acknowledging."
+      - alert: RookeryClockSkew
+        expr: abs(rookery_clock_skew_seconds) > 2
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the other nodes' by {{ $value | humanizeDuration }}. Check its time synchronization."
       - alert: RookeryAppliedLate
         expr: histogram_quantile(0.99, sum by (job, le) (rate(rookery_applied_everywhere_duration_seconds_bucket[5m]))) > 0.5
         for: 5m

@@ -8,6 +8,7 @@ mod allocator;
 pub mod backup;
 mod capacity;
 mod client_id_conflicts;
+mod clock_skew;
 mod configuration;
 mod descriptors;
 mod disk;
@@ -46,6 +47,7 @@ mod volume;
 use std::path::Path;
 
 pub use allocator::Allocator;
+pub use clock_skew::ClockSkew;
 pub use configuration::{Configuration, LoadedConfig, Reload, check_config, check_config_except_files_in};
 pub use descriptors::raise_limit as raise_descriptors;
 pub use disk::Disk;

@@ -61,7 +61,7 @@ pub use log::RaftLog;
 pub use machine::{Builder, Machine, Observer};
 pub use membership::name_is_taken;
 pub use node::{ChangeError, Node, NodeConfig, StartError};
-pub use probe::{MemberReport, is_missing};
+pub use probe::{MemberReport, clock_offsets_ms, is_missing};
 pub use proposal_queue::{MAX_PACK_BYTES, MAX_PACK_COMMANDS, MAX_WAITING_BYTES, MAX_WAITING_COMMANDS};
 pub use proposer::{Proposer, Route, RunPersisted};
 pub use rejoin::{Incomplete, Rejoin};

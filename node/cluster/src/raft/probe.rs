@@ -1,5 +1,6 @@
 //! Probes other members with the Hello RPC: whether they respond, and what they report about themselves.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -75,6 +76,18 @@ pub(super) async fn ask_all(
     let known = channels.known().into_iter().filter(|(member, _)| asked(*member));
     let answers = known.map(|(member, _)| async move { Some((member, ask_member(channels, member).await?)) });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// For each member that reports its wall clock: bounds on how far this node's is ahead of it, milliseconds. The member
+/// read its clock at some point during the round trip.
+pub async fn clock_offsets_ms(channels: &Channels) -> Vec<RangeInclusive<i64>> {
+    let offsets = channels.known().into_iter().map(|(member, _)| async move {
+        let sent_ms = env::wall_ms();
+        let theirs_ms = ask(channels.consensus(member)?).await.ok()?.wall_ms?;
+        let offset = |own_ms: u64| own_ms.wrapping_sub(theirs_ms) as i64;
+        Some(offset(sent_ms)..=offset(env::wall_ms()))
+    });
+    join_all(offsets).await.into_iter().flatten().collect()
 }
 
 /// Asks a node without greeting it.

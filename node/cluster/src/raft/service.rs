@@ -306,6 +306,7 @@ impl Service for Handler {
                 .collect(),
             trouble: self.node.trouble().unwrap_or_default(),
             applied: Some(applied),
+            wall_ms: Some(env::wall_ms()),
             completeness: Some(completeness.into()),
             expected_voters: expected_voters as u32,
             run: channels.introductions().run(),

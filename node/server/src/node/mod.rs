@@ -29,6 +29,7 @@ use tokio::sync::watch;
 use tracing::{error, warn};
 use util::env;
 
+use super::clock_skew::ClockSkew;
 use super::configuration::Configuration;
 use super::disk::Disk;
 use super::error::StartError;
@@ -127,6 +128,7 @@ pub struct Node {
 
 /// What observes the node, its peers and its clients.
 struct Monitors {
+    clock_skew: Arc<ClockSkew>,
     disk: Arc<Disk>,
     overload: Arc<Overload>,
     reach: Arc<Reach>,
@@ -164,6 +166,7 @@ impl Node {
             formation: Formation::default(),
             flows: FlowRunner::default(),
             monitors: Monitors {
+                clock_skew: Arc::default(),
                 disk,
                 overload: Arc::default(),
                 reach: Arc::default(),
@@ -239,6 +242,10 @@ impl Node {
     /// Which other nodes answer this one, and how fast.
     pub fn reach(&self) -> &Reach {
         &self.monitors.reach
+    }
+
+    pub fn clock_skew(&self) -> &ClockSkew {
+        &self.monitors.clock_skew
     }
 
     /// The samples for `$SYS`.

@@ -29,7 +29,7 @@ use crate::member::{Member, Parts};
 use crate::memory::{memory_budget, memory_limit_bytes};
 use crate::overload::{self, Watched};
 use crate::ticket_exchange::TicketExchange;
-use crate::{client_id_conflicts, disk, reach, shown, sys, traces};
+use crate::{client_id_conflicts, clock_skew, disk, reach, shown, sys, traces};
 
 impl Node {
     /// Starts Raft and the peer listener. Opens the clients' listeners once this node's epoch has started.
@@ -130,6 +130,10 @@ impl Node {
         member.start_epoch();
         let (on, stop) = (self.dir.clone(), self.lifecycle.stopping());
         env::spawn_on(&self.runtime, disk::watch(self.clone(), on, written, member.clone(), stop));
+        env::spawn_on(
+            &self.runtime,
+            clock_skew::watch(self.monitors.clock_skew.clone(), member.clone(), self.lifecycle.stopping()),
+        );
         env::spawn_on(
             &self.runtime,
             reach::watch(self.monitors.reach.clone(), member.clone(), self.lifecycle.stopping()),

@@ -64,6 +64,12 @@ const KINDS: &[Kind] = &[
         "A node has more than 10,000 committed Raft log entries to apply.",
         "how-to/troubleshooting.md#high-latency",
     ),
+    per_node(
+        "clock_skew",
+        Warning,
+        "A node's wall clock differs from the cluster's median by more than 2 s.",
+        "how-to/troubleshooting.md#clock-skew",
+    ),
     shared(
         "disk_full",
         Critical,

@@ -98,6 +98,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(drops(&node.info().name, |reason| member.broker.node.drops.recent(reason)));
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
+    alarms.extend(clock(node));
     alarms.extend(certificates(node));
     alarms.extend(flows(node));
     if !node.configuration().last_read().1 {
@@ -246,6 +247,12 @@ fn access_to_cluster(node: &Node, member: &Member) -> Vec<Alarm> {
         }
     }
     alarms
+}
+
+fn clock(node: &Node) -> Option<Alarm> {
+    let text = format!("{}: {}", node.info().name, node.clock_skew().trouble()?);
+    let help = "check its time synchronization, for example with `timedatectl` or `chronyc tracking`";
+    Some(warning("clock_skew", text, help).at(node.clock_skew().ms() as f64 / 1e3))
 }
 
 fn certificates(node: &Node) -> Vec<Alarm> {

@@ -23,6 +23,7 @@ pub(super) struct Cluster {
     /// The members' names, and whether they are up.
     members: Vec<(String, bool)>,
     others: Vec<Other>,
+    clock_skew_ms: i64,
 }
 
 /// Another member.
@@ -53,6 +54,7 @@ impl Cluster {
             backlog: member.broker.backlogs.stats(),
             snapshots: member.raft.snapshots(),
             others: others.collect(),
+            clock_skew_ms: node.clock_skew().ms(),
             member,
             status,
             counts,
@@ -130,6 +132,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         }
     })
     .by(&["peer"]),
+    Entry::gauge(
+        "rookery_clock_skew_seconds",
+        "How far this node's wall clock is ahead of the cluster's median; negative if behind",
+        |c, to| to.set(c.clock_skew_ms as f64 / 1e3),
+    ),
     Entry::gauge("rookery_committed_index", "Last Raft log index known to be committed", |c, to| {
         to.set(c.status.committed.unwrap_or(0));
     }),
