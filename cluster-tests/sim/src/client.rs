@@ -1,6 +1,7 @@
 //! An MQTT client on the simulated network, with the packets of [`cluster_tests::mqtt`].
 
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,7 +12,8 @@ use super::actors::Stage;
 use super::history::{ConnId, End, Event, History, MessageId, WillInfo};
 use super::node;
 use super::world::World;
-use cluster_tests::mqtt::{self, Options, Packet, Version};
+use super::write_log::WriteLog;
+use cluster_tests::mqtt::{self, Ack, AckKind, Options, Packet, Publish, Version};
 
 /// A client gives up a connection after waiting this long for an answer.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,6 +43,9 @@ pub struct Client {
     pub session_present: bool,
     stream: TcpStream,
     buf: Vec<u8>,
+    writes: WriteLog,
+    /// The offsets in the byte stream at which the last packet began and ended.
+    last_packet: Range<usize>,
     history: History,
     world: World,
     /// When the last PINGRESP (or the CONNACK) arrived.
@@ -64,12 +69,29 @@ impl Client {
         will: Option<WillInfo>,
         stage: &Stage,
     ) -> Option<Self> {
+        Self::log_in(client, number, options, will, stage).await.ok()
+    }
+
+    /// As [`Self::connect`].
+    ///
+    /// # Errors
+    /// The reason code of the CONNACK, if there was one.
+    pub async fn log_in(
+        client: &'static str,
+        number: usize,
+        options: &Options,
+        will: Option<WillInfo>,
+        stage: &Stage,
+    ) -> Result<Self, Option<u8>> {
         let (clock_ms, message_clock_ms) = (stage.world.clock_ms(), stage.world.message_clock_ms());
         let asked =
             Event::Asked { node: number, clean_start: options.clean_start, will, clock_ms, message_clock_ms };
         let conn = stage.history.asked(client, asked);
         let granted = Self::try_connect(conn, number, options, clock_ms, stage);
-        tokio::time::timeout(ANSWER_TIMEOUT, granted).await.ok()?.ok()
+        match tokio::time::timeout(ANSWER_TIMEOUT, granted).await {
+            Ok(Ok(answer)) => answer.map_err(Some),
+            _ => Err(None),
+        }
     }
 
     async fn try_connect(
@@ -78,12 +100,13 @@ impl Client {
         options: &Options,
         asked_clock_ms: u64,
         stage: &Stage,
-    ) -> io::Result<Self> {
+    ) -> io::Result<Result<Self, u8>> {
         let asked_ms = super::now_ms();
         let mut stream = TcpStream::connect(node::mqtt_address(number)).await?;
         stream.write_all(&mqtt::connect(options)).await?;
         let mut buf = Vec::new();
-        match read(&mut stream, &mut buf).await? {
+        let (packet, length) = read(&mut stream, &mut buf).await?;
+        match packet {
             Packet::ConnAck { session_present, code: 0, .. } => {
                 let Stage { history, world, .. } = stage.clone();
                 let (epoch, clock_ms) = (world.epoch(number), world.clock_ms());
@@ -92,12 +115,16 @@ impl Client {
                     Event::Connected { node: number, epoch, session_present, asked_ms, clock_ms },
                 );
                 let (node, answered, alive_ms) = (number, Instant::now(), asked_clock_ms);
-                Ok(Self {
+                let writes =
+                    WriteLog::take(stream.local_addr()?).expect("the node has accepted this connection");
+                Ok(Ok(Self {
                     conn,
                     node,
                     session_present,
                     stream,
                     buf,
+                    writes,
+                    last_packet: 0..length,
                     history,
                     world,
                     answered,
@@ -105,14 +132,32 @@ impl Client {
                     alive_ms,
                     asked: None,
                     pinged_ms: 0,
-                })
+                }))
             }
+            Packet::ConnAck { code, .. } => Ok(Err(code)),
             other => Err(io::Error::other(format!("{other:?}"))),
         }
     }
 
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await
+    }
+
+    /// Publishes at QoS 1 and waits for the PUBACK. The client must have no subscription.
+    ///
+    /// # Errors
+    /// When the message is refused or the connection is lost.
+    pub async fn publish(&mut self, message: Publish) -> io::Result<()> {
+        self.send(&mqtt::publish(Version::V5, &Publish { qos: 1, id: 1, ..message })).await?;
+        match self.packet(2 * ANSWER_TIMEOUT).await? {
+            Some(Packet::Ack(Ack { kind: AckKind::PubAck, code, .. })) if code < 0x80 => Ok(()),
+            other => Err(io::Error::other(format!("{other:?} instead of a PUBACK"))),
+        }
+    }
+
+    /// When the node wrote the last packet to its socket.
+    pub fn written_ms(&self) -> u64 {
+        self.writes.written_ms(self.last_packet.start)
     }
 
     /// Records a delivered message.
@@ -185,7 +230,8 @@ impl Client {
         self.end(how.map(|()| parting)).await;
     }
 
-    fn hear(&mut self, packet: Packet) -> Packet {
+    fn hear(&mut self, (packet, length): (Packet, usize)) -> Packet {
+        self.last_packet = self.last_packet.end..self.last_packet.end + length;
         self.heard = Instant::now();
         packet
     }
@@ -256,12 +302,12 @@ impl Client {
     }
 }
 
-/// The next complete packet. Cancel safe: what was read stays in `buf`.
-async fn read(stream: &mut TcpStream, buf: &mut Vec<u8>) -> io::Result<Packet> {
+/// The next complete packet and its length. Cancel safe: what was read stays in `buf`.
+async fn read(stream: &mut TcpStream, buf: &mut Vec<u8>) -> io::Result<(Packet, usize)> {
     loop {
         if let Some((packet, length)) = mqtt::decode(Version::V5, buf).map_err(io::Error::other)? {
             buf.drain(..length);
-            return Ok(packet);
+            return Ok((packet, length));
         }
         if stream.read_buf(buf).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

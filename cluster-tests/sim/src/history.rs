@@ -1,5 +1,6 @@
 //! The history of a run: what clients observed and what happened to the nodes, in order of simulated time.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -194,6 +195,47 @@ pub enum Answer {
     Fail,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Credential {
+    Password { user: u64, version: u64 },
+    ApiKey(u64),
+}
+
+/// What a credential was used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    Connect,
+    Publish,
+    Read,
+    Write,
+}
+
+/// A kind of request that a healthy node must serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Probe {
+    Connect,
+    Subscribe,
+    /// At QoS 1, bypassing the log.
+    Publish,
+    Retain,
+    /// A delayed message, until it arrives.
+    Delay,
+    ApiRead,
+    ApiWrite,
+}
+
+impl Probe {
+    pub const ALL: [Self; 7] = [
+        Self::Connect,
+        Self::Subscribe,
+        Self::Publish,
+        Self::Retain,
+        Self::Delay,
+        Self::ApiRead,
+        Self::ApiWrite,
+    ];
+}
+
 /// Something that a client observed or did, or that happened to the nodes. Some fields are only for readers of a trace.
 #[derive(Clone, Debug)]
 #[expect(dead_code, reason = "read in traces")]
@@ -228,20 +270,21 @@ pub enum Event {
     /// Its SUBACK. `tail` is the highest on any node.
     Opened { reading: Reading, tail: u64 },
     /// A PUBLISH from a stream that arrived. `new` is as in `Delivered`. `retained` has the highest head and tail of the
-    /// stream on any node.
-    Streamed { message: MessageId, offset: u64, dup: bool, new: bool, retained: Range<u64> },
+    /// stream on any node. The node wrote it to its socket at `written_ms`.
+    Streamed { message: MessageId, offset: u64, dup: bool, new: bool, retained: Range<u64>, written_ms: u64 },
     /// A `caught-up` notice that arrived. `retained` is as in `Streamed`.
     CaughtUp { next_offset: u64, retained: Range<u64> },
     /// An operator has requested a purge. Unless `Purged` follows, it may take effect at any later time.
     Purging(Purge),
     /// The purge has returned. `tail` is the highest on any node.
     Purged { purge: Purge, tail: u64 },
-    /// A PUBLISH from the work queue that arrived. `buried` is the highest count of burials on any node.
-    Job { message: MessageId, attempt: Attempt, buried: u64 },
+    /// A PUBLISH from the work queue that arrived. `buried` is the highest count of burials on any node. `written_ms`
+    /// is as in `Streamed`.
+    Job { message: MessageId, attempt: Attempt, buried: u64, token: Option<u64>, written_ms: u64 },
     /// A worker's answer is about to be sent.
     Answering { attempt: Attempt, answer: Answer },
     /// Its PUBACK, with reason code 0.
-    AnswerConfirmed { attempt: Attempt, answer: Answer },
+    AnswerConfirmed { attempt: Attempt, answer: Answer, sent_ms: u64 },
     /// A redrive has returned. It covers the dead letters with these ids.
     Redriven { letters: Range<u64> },
     /// A reader or worker got a packet that it never should, such as a SUBACK with an error.
@@ -257,6 +300,38 @@ pub enum Event {
     Closed { end: End, alive_ms: u64, clock_ms: (u64, u64) },
     /// An operator changes the user's groups.
     Group(GroupStep),
+    /// The creation of a credential has returned.
+    Granted(Credential),
+    /// A password change, removal, ban or key revocation is about to be requested.
+    Revoking(Credential),
+    /// It has returned.
+    Revoked(Credential),
+    /// A request with a credential has succeeded, and a read is not marked as stale.
+    Accepted { credential: Credential, usage: Usage, node: usize, sent_ms: u64 },
+    /// A node has said that a credential is wrong.
+    Rejected { credential: Credential, node: usize, sent_ms: u64 },
+    /// An API write is sent. Unless `Written` follows, it may take effect at any later time.
+    Writing { marker: u64, credential: Credential },
+    /// It has returned.
+    Written { marker: u64 },
+    /// An API read of all markers that is not marked as stale.
+    Listed { markers: BTreeSet<u64>, node: usize, sent_ms: u64 },
+    /// An API read of the archive's messages, with their offsets.
+    Fetched { messages: Vec<(u64, MessageId)>, node: usize, sent_ms: u64 },
+    /// An API read of the archive's tail that is not marked as stale.
+    Counted { next_offset: u64, node: usize, sent_ms: u64 },
+    /// A replay of the archive has begun at `offset`. It asked for everything from `since_ms` on, at least.
+    Replayed { filter: String, since_ms: u64, offset: u64, node: usize },
+    /// An order is about to be sent, perhaps again.
+    Ordering { message: MessageId },
+    /// A probe has succeeded.
+    Served { node: usize, probe: Probe },
+    /// One node of a healthy cluster is now hung, slow or reachable in one direction only.
+    Impaired { node: usize },
+    /// All disks of a healthy cluster are now slow.
+    AllDisksSlow,
+    /// The end of `Impaired` or `AllDisksSlow`.
+    ImpairmentEnded,
     /// The run enters a phase.
     Phase(Phase),
     /// The number of active faults has changed.

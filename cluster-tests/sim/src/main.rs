@@ -15,6 +15,7 @@ mod client;
 mod credentials;
 mod faults;
 mod history;
+mod http;
 mod invariants;
 mod kernel;
 mod node;
@@ -22,7 +23,9 @@ mod process;
 mod rng;
 mod scenario;
 mod store;
+mod violations;
 mod world;
+mod write_log;
 
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -40,6 +43,7 @@ use invariants::{Invariants, budgets, stored};
 use node::{FOUNDERS, MACHINES, Machine};
 use rng::Rng;
 use scenario::Scenario;
+use violations::Violations;
 use world::World;
 
 /// The step of the simulation. Within it, the timers of each host fire at their own times; what hosts send each other
@@ -48,7 +52,8 @@ const TICK_MS: u64 = 2;
 /// Time for the cluster to form and the subscribers to subscribe, simulated.
 const FORMING_MAX_MS: u64 = 30_000;
 /// Time after the last fault for everything outstanding to happen, simulated.
-const CALM_MAX_MS: u64 = 30_000;
+/// After a round that waited for a hung disk, the janitor of a message store pauses for 30 s.
+const CALM_MAX_MS: u64 = 35_000;
 /// How often the invariants check the nodes, simulated. They process the events of clients at once.
 const LOOK_MS: u64 = 10;
 /// How often the end of a phase is checked for, simulated.
@@ -95,10 +100,7 @@ struct Report {
 }
 
 /// Runs the scenario of `seed`.
-///
-/// # Errors
-/// When a node's software exits.
-fn run(seed: u64) -> Result<Report, String> {
+fn run(seed: u64) -> Report {
     util::env::seed(seed);
     let scenario = Scenario::draw(seed);
     trace(&format!("{scenario:?}"));
@@ -124,6 +126,7 @@ struct Run {
     phases: Phases,
     cast: Cast,
     invariants: Invariants,
+    violations: Violations,
     faults: Option<Faults>,
 }
 
@@ -133,8 +136,6 @@ enum Over {
     Done,
     /// The time limit was reached.
     Time,
-    /// An invariant was violated.
-    Wrong(Vec<String>),
 }
 
 impl Run {
@@ -147,14 +148,26 @@ impl Run {
         }
         let cast = Cast::enter(&mut sim, &scenario, seed, &history, &phases, &world);
         let invariants = Invariants::new(&cast, &scenario);
-        Self { sim, seed, scenario, world, history, phases, cast, invariants, faults: None }
+        Self {
+            sim,
+            seed,
+            scenario,
+            world,
+            history,
+            phases,
+            cast,
+            invariants,
+            violations: Violations::default(),
+            faults: None,
+        }
     }
 
-    fn run(mut self) -> Result<Report, String> {
-        let violations = self.phases()?;
+    fn run(mut self) -> Report {
+        let unfinished = self.phases().unwrap_or_else(|error| vec![format!("exit: {error}")]);
+        self.violations.extend(unfinished);
         let log = self.history.lock();
         let count = |of: fn(&Event) -> bool| log.entries.iter().filter(|entry| of(&entry.event)).count();
-        Ok(Report {
+        Report {
             trace: TRACE.with_borrow(|trace| trace.hash.finish()),
             simulated_ms: now_ms(),
             acknowledged: count(|event| matches!(event, Event::Acknowledged { .. })),
@@ -162,26 +175,26 @@ impl Run {
                 matches!(event, Event::Delivered { .. } | Event::Streamed { .. } | Event::Job { .. })
             }),
             connections: log.attempts(),
-            violations,
-        })
+            violations: self.violations.into_lines(),
+        }
     }
 
-    /// Runs all phases and returns the violations.
+    /// Runs all phases and returns what has not happened in time.
+    ///
+    /// # Errors
+    /// When a node's software exits.
     fn phases(&mut self) -> Result<Vec<String>, String> {
         match self.until(FORMING_MAX_MS, Self::has_formed)? {
             Over::Done => {}
             Over::Time => {
                 return Ok(vec!["the cluster did not form, or its subscribers could not subscribe".into()]);
             }
-            Over::Wrong(wrong) => return Ok(wrong),
         }
         self.phases.begin(Phase::Faults, &self.history);
         let clients = self.cast.hosts().map(str::to_owned).collect();
         let (rng, world, history) = (Rng::new(self.seed, 0), self.world.clone(), self.history.clone());
         self.faults = Some(Faults::new(rng, &self.scenario, world, history, clients, now_ms()));
-        if let Over::Wrong(wrong) = self.until(self.scenario.faults_ms, |_| false)? {
-            return Ok(wrong);
-        }
+        self.until(self.scenario.faults_ms, |_| false)?;
         if let Some(faults) = &mut self.faults {
             faults.end(&mut self.sim);
         }
@@ -194,12 +207,10 @@ impl Run {
         match self.until(CALM_MAX_MS, has_settled)? {
             Over::Done => self.phases.recall_absentee(),
             Over::Time => return Ok(stored::owed(&self.world)),
-            Over::Wrong(wrong) => return Ok(wrong),
         }
         match self.until(CALM_MAX_MS, |this| this.owed().is_empty())? {
             Over::Done => Ok(Vec::new()),
             Over::Time => Ok(self.owed()),
-            Over::Wrong(wrong) => Ok(wrong),
         }
     }
 
@@ -230,7 +241,7 @@ impl Run {
         owed
     }
 
-    /// Runs until `done` (checked at intervals) returns true, `limit_ms` have passed, or an invariant is violated.
+    /// Runs until `done` (checked at intervals) returns true, or `limit_ms` have passed.
     fn until(&mut self, limit_ms: u64, done: impl Fn(&Self) -> bool) -> Result<Over, String> {
         let end_ms = now_ms() + limit_ms;
         while now_ms() < end_ms {
@@ -247,22 +258,14 @@ impl Run {
             TRACE.with_borrow_mut(|trace| trace.now_ms += TICK_MS);
             util::env::simulated::set_now_ms(now_ms());
             self.world.look(&self.history);
-            let mut wrong = self.invariants.see(&self.history);
+            self.violations.extend(self.invariants.see(&self.history));
             if now_ms().is_multiple_of(LOOK_MS) {
-                wrong.extend(self.invariants.look(&self.world));
-            }
-            if !wrong.is_empty() {
-                return Ok(Over::Wrong(
-                    wrong.into_iter().map(|what| format!("at {} ms: {what}", now_ms())).collect(),
-                ));
+                self.violations.extend(self.invariants.look(&self.world));
             }
         }
         Ok(Over::Time)
     }
 }
-
-/// Violations to print: one fault often causes many, and the first ones tell most.
-const SHOWN: usize = 8;
 
 fn main() -> ExitCode {
     let Some(seed) = std::env::args().nth(1).and_then(|text| text.parse().ok()) else {
@@ -272,23 +275,13 @@ fn main() -> ExitCode {
     if std::env::var_os("RUST_LOG").is_some() {
         server::logging::init(&config::Config::default().log);
     }
-    match run(seed) {
-        Ok(report) => {
-            println!(
-                "seed {seed}: trace {:016x}, {} ms simulated, {} connections, {} acknowledged, {} delivered",
-                report.trace, report.simulated_ms, report.connections, report.acknowledged, report.delivered
-            );
-            for violation in report.violations.iter().take(SHOWN) {
-                println!("seed {seed}: VIOLATION {violation}");
-            }
-            if report.violations.len() > SHOWN {
-                println!("seed {seed}: and {} more", report.violations.len() - SHOWN);
-            }
-            if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
-        Err(error) => {
-            println!("seed {seed}: FAILED {error}");
-            ExitCode::FAILURE
-        }
+    let report = run(seed);
+    println!(
+        "seed {seed}: trace {:016x}, {} ms simulated, {} connections, {} acknowledged, {} delivered",
+        report.trace, report.simulated_ms, report.connections, report.acknowledged, report.delivered
+    );
+    for violation in &report.violations {
+        println!("seed {seed}: VIOLATION {violation}");
     }
+    if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use accounting::MemoryAccount;
+use auth::NoMatch;
+use axum::Router;
 use backlog::{MemoryVolume, MessageStore};
 use broker::{BacklogBudget, Broker, Front, LeaseLossRules, Permissions};
 use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
@@ -16,16 +18,18 @@ use session::{Context, Limits};
 use state::limits::{DelayPolicy, NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::codegen::http::{HeaderValue, Response, header};
 use tonic::service::Routes;
 use tower::util::MapResponseLayer;
-use util::env::simulated::{self, HostClock};
+use util::env::simulated::{self, HostClock, HostDisk};
 
 use super::actors::flow;
 use super::credentials;
 use super::history::History;
-use super::kernel::Kernel;
+use super::http::{self, Call, Reply};
+use super::kernel::{Firewall, Kernel, Port};
 use super::process::{Exit, Process, Resumed};
 use super::scenario::Scenario;
 use super::store::StoreView;
@@ -51,6 +55,10 @@ pub struct Machine {
     pub id: NodeId,
     pub clock: Arc<HostClock>,
     pub disk: MemoryDisk,
+    /// Hangs the log and the message store alike.
+    io: Arc<HostDisk>,
+    /// Guards the peer port.
+    pub firewall: watch::Sender<Firewall>,
     /// Holds the message store.
     volume: Mutex<MemoryVolume>,
     /// A fault has hit the volume, and the node may not know yet.
@@ -61,6 +69,8 @@ pub struct Machine {
     sync: MemorySync,
     consensus: NodeConfig,
     runs_flow: bool,
+    has_users: bool,
+    serves_api: bool,
     /// It may be a member.
     admitted: AtomicBool,
     /// It has left the cluster for good.
@@ -69,6 +79,8 @@ pub struct Machine {
     process: Mutex<Option<Process>>,
     /// The running node; `None` while it is down.
     member: Mutex<Option<Arc<Member>>>,
+    /// `None` until the node serves clients.
+    router: Mutex<Option<Router>>,
 }
 
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -85,6 +97,8 @@ impl Machine {
             id: Identity::in_memory(&disk).node_id(),
             clock: Arc::default(),
             disk,
+            io: Arc::default(),
+            firewall: watch::Sender::new(Firewall::Open),
             volume: Mutex::default(),
             damaged: AtomicBool::new(false),
             file_bytes: scenario.file_bytes,
@@ -96,10 +110,13 @@ impl Machine {
             sync: MemorySync::After(Duration::from_millis(sync_ms)),
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
             runs_flow: scenario.flow,
+            has_users: scenario.users,
+            serves_api: scenario.users || scenario.api_keys || scenario.impairments,
             admitted: AtomicBool::new(number <= FOUNDERS),
             gone: AtomicBool::new(false),
             process: Mutex::default(),
             member: Mutex::default(),
+            router: Mutex::default(),
         })
     }
 
@@ -121,6 +138,26 @@ impl Machine {
 
     pub fn set_damaged(&self, is_damaged: bool) {
         self.damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    pub fn is_disk_hung(&self) -> bool {
+        self.io.is_hung()
+    }
+
+    pub fn set_disk_hung(&self, is_hung: bool) {
+        self.io.set_hung(is_hung);
+        if let Some(member) = self.member() {
+            member.broker.backlogs.store().set_buffer_limit(0);
+        }
+    }
+
+    /// Stands in for the megabytes of traffic that fill the write buffer of a hung store, after which `apply` waits.
+    pub fn fill_write_buffer(&self) {
+        if let Some(member) = self.member()
+            && self.is_disk_hung()
+        {
+            member.broker.backlogs.store().set_buffer_limit(1);
+        }
     }
 
     /// Erases the log and the snapshots of a machine that is off, and replaces its message store.
@@ -184,6 +221,12 @@ impl Machine {
         Some(lock(&self.process).as_ref()?.spawn(request(broker)))
     }
 
+    /// Sends a request to the node's HTTP API. It waits while the process is stopped. `None`: the node is not listening.
+    pub fn request(&self, call: Call) -> Option<JoinHandle<Reply>> {
+        let router = lock(&self.router).clone()?;
+        Some(lock(&self.process).as_ref()?.spawn(call.send(router)))
+    }
+
     /// Calls `read` with the clock of the node's process. `None`: the machine is off.
     pub fn inspect<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         Some(lock(&self.process).as_ref()?.inspect(read))
@@ -192,6 +235,7 @@ impl Machine {
     /// Simulates a power loss. Call it before the host is stopped.
     pub fn lose_power(&self) {
         self.disk.crash();
+        *lock(&self.router) = None;
         *lock(&self.member) = None;
         *lock(&self.process) = None;
     }
@@ -235,12 +279,14 @@ impl Machine {
     /// Runs the node until it crashes. The founder forms the cluster if it has not yet.
     async fn run(self: Arc<Self>, world: World, history: History, kernel: Kernel) -> Exit {
         simulated::use_clock(self.clock.clone());
+        simulated::use_disk(self.io.clone());
         while !self.is_admitted() {
             tokio::time::sleep(REQUEST_POLL).await;
         }
         let others = world.machines().iter().filter(|m| m.id != self.id);
+        let identity = Arc::new(Identity::in_memory(&self.disk));
         let member = Member::start(Parts {
-            identity: Arc::new(Identity::in_memory(&self.disk)),
+            identity: identity.clone(),
             keyring: Keyring::in_memory(CLUSTER, self.id, authority())?,
             info: self.info(),
             consensus: self.consensus.clone(),
@@ -252,14 +298,15 @@ impl Machine {
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),
             lease_loss: LeaseLossRules::default(),
-            permissions: Permissions::default(),
+            // By default, the first user would lock out all other clients.
+            permissions: Permissions { no_match: NoMatch::Allow, ..Permissions::default() },
             delayed_limits: DelayPolicy::default(),
             disk: Arc::default(),
             runtime: Handle::current(),
         })
         .await?;
         *lock(&self.member) = Some(member.clone());
-        let peers = kernel.listen(PEER_PORT);
+        let peers = kernel.listen(PEER_PORT, Port::Peers(self.firewall.subscribe()));
         tokio::spawn(peer::serve(undated(member.routes()), peers, std::future::pending()));
         tokio::spawn(trace_applied(self.number, member.raft.clone()));
         tokio::spawn(raft::scoped(operate(member.raft.clone(), world.clone())));
@@ -275,9 +322,12 @@ impl Machine {
         if self.runs_flow {
             tokio::spawn(flow::run(member.broker.clone(), history));
         }
-        let front = Front::new(member.broker.clone(), credentials::access());
+        if self.serves_api {
+            *lock(&self.router) = Some(http::router(member.clone(), identity)?);
+        }
+        let front = Front::new(member.broker.clone(), credentials::access(&member.broker, self.has_users)?);
         let context = Context::new(Limits::default(), Arc::new(front));
-        let mut clients = kernel.listen(MQTT_PORT);
+        let mut clients = kernel.listen(MQTT_PORT, Port::Clients);
         while let Some(stream) = clients.try_next().await? {
             tokio::spawn(net::serve(stream, "a client".to_owned(), context.clone()));
         }

@@ -16,6 +16,8 @@ const TICK: Duration = Duration::from_millis(super::TICK_MS);
 /// How many tasks a runtime polls before it checks its timers. A resumed process either runs its late timers first or
 /// reads its sockets first; with several threads both happen.
 const TIMER_INTERVALS: [u32; 2] = [1, 61];
+/// Bounds the wait for tasks that keep yielding.
+const DRAIN_ROUNDS_MAX: usize = 10_000;
 
 /// How a node's software exits. It never does so on its own, unless something is wrong.
 pub type Exit = Result<(), Box<dyn Error + Send + Sync>>;
@@ -65,7 +67,20 @@ impl Process {
         read()
     }
 
+    /// A process stops only once its ready tasks have run. No broker can help being stopped between its last check and
+    /// the write of a packet, so that must not count as sending it late.
     pub fn set_stopped(&mut self, is_stopped: bool) {
+        if is_stopped && !self.is_stopped {
+            let metrics = self.runtime.metrics();
+            self.runtime.block_on(async {
+                for _ in 0..DRAIN_ROUNDS_MAX {
+                    tokio::task::yield_now().await;
+                    if metrics.global_queue_depth() + metrics.worker_local_queue_depth(0) == 0 {
+                        break;
+                    }
+                }
+            });
+        }
         self.is_stopped = is_stopped;
     }
 

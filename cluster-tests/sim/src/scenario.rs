@@ -13,6 +13,7 @@ const MEMBERS_STREAM: u64 = 2001;
 const COPIES_STREAM: u64 = 2002;
 const BUDGETS_STREAM: u64 = 2003;
 const TENANTS_STREAM: u64 = 2004;
+const FENCING_STREAM: u64 = 2005;
 
 /// The limits of every node in a seed with greedy clients. They reach both within seconds.
 #[derive(Clone, Copy, Debug)]
@@ -145,13 +146,25 @@ pub struct Scenario {
     pub greedy: Option<Budgets>,
     /// Two tenants, one of them at its quotas.
     pub tenants: bool,
+    /// Replicated users whose credentials change, and their clients.
+    pub users: bool,
+    /// API keys that are revoked, and programs that use them.
+    pub api_keys: bool,
+    /// With `sinks`: a reader that starts at a time, and a publisher whose deduplication windows expire.
+    pub timed_sinks: bool,
+    /// One node's wall clock is wrong by minutes, for much of the run.
+    pub skew: bool,
+    /// All nodes are down once, for longer than a deduplication window.
+    pub outage: bool,
+    /// The only faults are single impairments of a healthy cluster, and probers measure its availability.
+    pub impairments: bool,
 }
 
 impl Scenario {
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::new(seed, STREAM);
         let mut faults: Vec<(Kind, u64)> = Vec::new();
-        for kind in Kind::ALL {
+        for kind in Kind::GENERAL {
             let weight = rng.between(1, 5);
             if rng.chance(35) {
                 faults.push((kind, weight));
@@ -162,6 +175,20 @@ impl Scenario {
         let (snapshot_every, keep_log) = rng.pick(&snapshots);
         let store_fault_percent = rng.pick(&[0, 40, 80]);
         let mut copies = Rng::new(seed, COPIES_STREAM);
+        let mut fencing = Rng::new(seed, FENCING_STREAM);
+        for kind in Kind::PARTIAL {
+            let weight = fencing.between(1, 5);
+            if fencing.chance(35) {
+                faults.push((kind, weight));
+            }
+        }
+        let sinks = Sinks::draw(seed);
+        let timed_sinks = fencing.chance(70) && sinks.is_some();
+        let skew = fencing.chance(if timed_sinks { 50 } else { 15 });
+        if skew {
+            // They would leave no majority of accurate clocks.
+            faults.retain(|(kind, _)| !matches!(kind, Kind::Drift | Kind::Jump));
+        }
         let drawn = Self {
             faults,
             stops_leaders: false,
@@ -188,7 +215,7 @@ impl Scenario {
             delayed: rng.chance(30),
             flow: rng.chance(25),
             device_takeovers: rng.chance(50),
-            sinks: Sinks::draw(seed),
+            sinks,
             absentee: rng.chance(60),
             store_faults: StoreFault::ALL.into_iter().filter(|_| rng.chance(store_fault_percent)).collect(),
             refounding: None,
@@ -197,9 +224,18 @@ impl Scenario {
             queue_memory_bytes: rng.pick(&[u64::MAX, u64::MAX, 16 << 10, 1 << 10]),
             greedy: Budgets::draw(seed),
             tenants: Rng::new(seed, TENANTS_STREAM).chance(35),
+            users: fencing.chance(35),
+            api_keys: fencing.chance(45),
+            timed_sinks,
+            skew,
+            outage: fencing.chance(if timed_sinks { 35 } else { 5 }),
+            impairments: false,
         };
         if copies.chance(20) {
             return drawn.with_refounding(copies.pick(&[Refounding::Restore, Refounding::Recover]));
+        }
+        if fencing.chance(20) {
+            return drawn.with_impairments();
         }
         if !rng.chance(7) {
             return drawn;
@@ -208,11 +244,32 @@ impl Scenario {
         Self {
             faults,
             stops_leaders: true,
+            outage: false,
             store_faults: Vec::new(),
             pause_ms: (2_500, 5_000),
             faults_ms: 25_000,
             clean: true,
             ..drawn
+        }
+    }
+
+    /// Omits all other faults, and the workloads that are an overload. Probers replace the clean subscribers, which cost
+    /// the most to simulate. The absentee's backlog keeps the stores busy.
+    fn with_impairments(self) -> Self {
+        Self {
+            impairments: true,
+            faults: Vec::new(),
+            faults_ms: 25_000,
+            store_faults: Vec::new(),
+            interrupts_catch_up: false,
+            skew: false,
+            outage: false,
+            devices: false,
+            flood: false,
+            clean: false,
+            greedy: None,
+            absentee: true,
+            ..self
         }
     }
 
@@ -231,6 +288,10 @@ impl Scenario {
             presence: false,
             twins: false,
             devices: false,
+            timed_sinks: false,
+            // Its founder is alone at first, so one clock is a majority.
+            skew: false,
+            outage: false,
             ..self
         }
     }

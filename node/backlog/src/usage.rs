@@ -38,6 +38,8 @@ pub(crate) struct Usage {
 pub(crate) struct Backpressure {
     /// 0: none.
     memory_limit: AtomicU64,
+    /// See [`MessageStore::set_buffer_limit`]. 0: [`OVERRUN_BYTES`].
+    buffer_limit: AtomicU64,
     /// See [`MessageStore::set_ceiling`]. 0: none.
     ceiling: AtomicU64,
     /// The value of [`Usage::appended`] at which writers wait for the current step of the collection. 0: none.
@@ -103,6 +105,11 @@ impl MessageStore {
         self.backpressure.memory_limit.store(bytes, Relaxed);
     }
 
+    /// Overrides the bound of the write buffer, so that a simulation reaches it with little traffic; 0: the default.
+    pub fn set_buffer_limit(&self, bytes: u64) {
+        self.backpressure.buffer_limit.store(bytes, Relaxed);
+    }
+
     /// Writers are slowed down while [`Self::disk_bytes`] exceeds this.
     pub fn set_ceiling(&self, bytes: u64) {
         self.backpressure.ceiling.store(bytes, Relaxed);
@@ -162,7 +169,11 @@ impl MessageStore {
 
     /// Whether the buffer has reached this part of its bound.
     fn has_buffered(&self, percent: u64) -> bool {
-        self.usage.buffered.load(Relaxed) * 100 >= OVERRUN_BYTES * percent
+        let limit = match self.backpressure.buffer_limit.load(Relaxed) {
+            0 => OVERRUN_BYTES,
+            bytes => bytes,
+        };
+        self.usage.buffered.load(Relaxed) * 100 >= limit * percent
             || self.unwritten_memory() * 100 >= self.overrun_memory() * percent
     }
 

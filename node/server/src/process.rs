@@ -73,7 +73,7 @@ pub(super) struct Shared {
     pub acceptors: Vec<Arc<Acceptor>>,
     pub ticket_keys: Arc<TicketKeys>,
     /// SIGHUP reloads the configuration.
-    handles_sighup: bool,
+    pub handles_sighup: bool,
 }
 
 impl Process {

@@ -41,7 +41,7 @@ fn node_of(process: Process, inquiries: Arc<dyn Inquiries>) -> Arc<Node> {
     Node::new(&process.shared, process.identity, process.sockets, Handle::current(), inquiries)
 }
 
-struct NoInquiries;
+pub(crate) struct NoInquiries;
 
 impl Inquiries for NoInquiries {
     fn answerer(&self, _: &Arc<Node>) -> Answerer {

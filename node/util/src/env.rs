@@ -121,12 +121,13 @@ pub fn spawn_on<T: Send + 'static>(
     runtime.spawn(future)
 }
 
-/// Runs blocking work on a thread of its own; in a simulation, inline.
+/// Runs blocking work on a thread of its own; in a simulation, inline, once the disk does not hang.
 ///
 /// # Panics
 /// If `work` panics.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     if cfg!(feature = "simulation") {
+        simulated::disk_ready().await;
         return work();
     }
     match spawn_erased(Box::new(move || Box::new(work()))).await.map_err(JoinError::try_into_panic) {

@@ -226,6 +226,17 @@ pub const STREAM_PUBLISHER: &str = "pub-f";
 pub const CLEAN_READERS: [&str; 2] = ["stream-a", "stream-b"];
 pub const PERSISTENT_READERS: [&str; 2] = ["stream-p", "stream-q"];
 
+/// Replays [`ARCHIVE`] by time.
+pub const REPLAYER: &str = "replayer";
+
+/// A stream whose deduplication window expires within a run.
+pub const ORDERS: &str = "orders";
+pub const ORDERS_FILTER: &str = "o/#";
+pub const ORDERS_WINDOW_MS: u64 = 6_000;
+/// Publishes the orders. Each publish has its own number, which is that of its order modulo [`ORDERS_MAX`].
+pub const RETRIER: &str = "pub-o";
+pub const ORDERS_MAX: u64 = 1_000;
+
 pub const WORK_QUEUE: &str = "jobs";
 pub const JOB_FILTER: &str = "j/#";
 pub const JOB_ATTEMPTS: u32 = 3;
@@ -273,7 +284,7 @@ pub fn delay_s(number: u64) -> u64 {
 /// The names of all publishers.
 const PUBLISHERS: [&[&str]; 12] = [
     &TENANT_PUBLISHERS,
-    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER],
+    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER, RETRIER],
     &EDGES,
     &[FLOODING_PUBLISHER],
     &QOS1_PUBLISHERS,
@@ -310,6 +321,7 @@ pub fn topic_of(publisher: &str) -> String {
         DELAYING_PUBLISHER => "l",
         STREAM_PUBLISHER => "f",
         JOB_PUBLISHER => "j",
+        RETRIER => "o",
         p if EDGES.contains(&p) => "b",
         p if DIRECT_PUBLISHERS.contains(&p) => "c",
         p if SHARED_PUBLISHERS.contains(&p) => "s",

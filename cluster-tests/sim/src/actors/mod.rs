@@ -1,5 +1,6 @@
 //! The simulated clients and their common parts.
 
+mod api_callers;
 mod attendance;
 pub mod cast;
 mod device;
@@ -9,11 +10,15 @@ mod greedy;
 mod group_operator;
 mod hoarder;
 mod lapsing;
+mod logins;
 mod member;
 mod presence;
+pub mod prober;
 mod publisher;
 mod reader;
 mod receiver;
+mod replayer;
+mod retrier;
 mod rival;
 mod sink_operator;
 mod stream_reader;
@@ -28,10 +33,12 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, LocalBoxFuture, try_join_all};
+use serde_json::Value;
 use tokio::time::Instant;
 use turmoil::Sim;
 
 use super::history::{Event, History};
+use super::http::Call;
 use super::rng::Rng;
 use super::scenario::{Scenario, Sinks};
 use super::world::World;
@@ -39,6 +46,9 @@ use cast::{
     MEMBERS, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, Source, Subscriber, TWINS, TWO, WATCHERS, WILL_CLIENTS,
     WITNESS,
 };
+
+/// An operator gives up a change after this long. It covers the wait for an unreachable node's lease.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -107,6 +117,26 @@ impl Stage {
             |number: &usize| self.phases.now() != Phase::Calm || !self.world.machine(*number).is_gone();
         let known: Vec<usize> = nodes.filter(is_known).collect();
         known[self.rng.between(0, known.len() as u64) as usize]
+    }
+
+    /// A stage with its own random numbers, for a concurrent task.
+    pub fn fork(&mut self) -> Self {
+        Self { rng: Rng::new(self.rng.between(0, u64::MAX), 0), ..self.clone() }
+    }
+
+    /// Makes a change through the API of a node with a lease, and returns the response. `None`: the change has failed,
+    /// but may still take effect.
+    pub async fn administer(&mut self, call: Call) -> Option<Value> {
+        let node = loop {
+            self.pause(10, 50).await;
+            let node = self.any_node();
+            if self.world.has_lease(node) {
+                break node;
+            }
+        };
+        let reply = self.world.machine(node).request(call)?;
+        let reply = tokio::time::timeout(CHANGE_TIMEOUT, reply).await.ok()?.ok()?;
+        reply.is_success().then_some(reply.body)
     }
 
     pub async fn pause(&mut self, from_ms: u64, to_ms: u64) {
@@ -241,8 +271,9 @@ impl Cast {
         }
         cast.enter_features(sim, scenario, &mut stage);
         if let Some(sinks) = scenario.sinks {
-            cast.enter_sinks(sim, sinks, &mut stage);
+            cast.enter_sinks(sim, sinks, scenario.timed_sinks, &mut stage);
         }
+        cast.enter_observers(sim, scenario, &mut stage);
         if scenario.tenants {
             cast.share_host(sim, cast::SERVICE.host, tenants::clients(&mut stage));
             cast.sessions.extend(cast::TENANT_SESSIONS.into_iter().chain([cast::SERVICE]));
@@ -306,7 +337,13 @@ impl Cast {
     }
 
     /// Starts the clients of the streams and the work queue.
-    fn enter_sinks(&mut self, sim: &mut Sim<'_>, sinks: Sinks, mut stage: impl FnMut() -> Stage) {
+    fn enter_sinks(
+        &mut self,
+        sim: &mut Sim<'_>,
+        sinks: Sinks,
+        is_timed: bool,
+        mut stage: impl FnMut() -> Stage,
+    ) {
         let mut actors = vec![
             sink_operator::declare(sinks, stage()).boxed_local(),
             publisher::qos2(cast::STREAM_PUBLISHER, stage()).boxed_local(),
@@ -320,9 +357,31 @@ impl Cast {
         );
         actors.extend(sinks.purges.then(|| sink_operator::purge(stage()).boxed_local()));
         actors.extend(sinks.redrives.then(|| sink_operator::redrive(stage()).boxed_local()));
+        if is_timed {
+            actors.extend([replayer::run(stage()).boxed_local(), retrier::run(stage()).boxed_local()]);
+        }
         self.share_host(sim, "sinks", actors);
         self.first.push((cast::SINK_OPERATOR, cast::JOB_FILTER));
         self.mortal += 2 + usize::from(sinks.purges) + usize::from(sinks.redrives);
+    }
+
+    /// Starts the clients that look for stale and unavailable nodes.
+    fn enter_observers(&mut self, sim: &mut Sim<'_>, scenario: &Scenario, mut stage: impl FnMut() -> Stage) {
+        let mut actors = Vec::new();
+        if scenario.users {
+            actors.extend(logins::clients(&mut stage));
+        }
+        if scenario.api_keys {
+            actors.extend(api_callers::clients(scenario.sinks.is_some(), &mut stage));
+        }
+        if scenario.impairments {
+            actors.extend(prober::clients(&mut stage));
+        }
+        if !actors.is_empty() {
+            // A host whose main task has ended no longer runs the tasks that it has spawned.
+            actors.push(std::future::pending().boxed_local());
+            self.share_host(sim, "observers", actors);
+        }
     }
 
     /// Runs several clients on one host: each step of the simulation visits every pair of hosts.

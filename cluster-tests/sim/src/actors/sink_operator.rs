@@ -7,8 +7,8 @@ use broker::{Broker, SinkError};
 use state::{QueueOptions, StreamConfig, StreamOptions, WorkQueueConfig};
 
 use super::cast::{
-    ACK_TIMEOUT_MS, ARCHIVE, JOB_ATTEMPTS, JOB_FILTER, JOB_KEY, RECENT, SINK_OPERATOR, STREAMS, StreamSpec,
-    WORK_QUEUE,
+    ACK_TIMEOUT_MS, ARCHIVE, JOB_ATTEMPTS, JOB_FILTER, JOB_KEY, ORDERS, ORDERS_FILTER, ORDERS_WINDOW_MS,
+    RECENT, SINK_OPERATOR, STREAMS, StreamSpec, WORK_QUEUE,
 };
 use super::{Phase, Stage};
 use crate::history::{Event, Purge};
@@ -46,6 +46,8 @@ async fn declare_all(broker: Arc<Broker>, sinks: Sinks) -> Result<(), SinkError>
         let options = StreamOptions { dedup_window_ms, ..StreamOptions::default() };
         broker.streams.declare_with(name, config, options, true).await?;
     }
+    let options = StreamOptions { dedup_window_ms: Some(ORDERS_WINDOW_MS), ..StreamOptions::default() };
+    broker.streams.declare_with(ORDERS, StreamConfig::new(vec![ORDERS_FILTER.into()]), options, true).await?;
     let queue = WorkQueueConfig {
         max_attempts: JOB_ATTEMPTS,
         ack_timeout_ms: ACK_TIMEOUT_MS,

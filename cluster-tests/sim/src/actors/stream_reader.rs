@@ -17,6 +17,8 @@ use cluster_tests::mqtt::{self, Ack, AckKind, Options, Packet, Prop, Props, Publ
 const RECEIVE_MAXIMUMS: [u16; 3] = [8, 32, 1_000];
 /// A reader that gets a message this shortly before it would leave does so at once, without acknowledging it.
 const UNACKNOWLEDGED_WITHIN: Duration = Duration::from_millis(200);
+/// The time that a slow reader takes for a message. It is still replaying when its node becomes stale.
+const SLOW_MS: (u64, u64) = (20, 100);
 
 /// Has a clean session. After a disconnect, it either resumes at its next offset or begins another subscription.
 pub async fn clean(name: &'static str, mut stage: Stage) -> turmoil::Result {
@@ -107,6 +109,7 @@ impl Reader {
         }
         let leave_at = Instant::now() + Duration::from_millis(stage.rng.between(50, 5_000));
         let parting = if stage.rng.chance(60) { Parting::Abrupt } else { Parting::Polite };
+        let is_slow = stage.rng.chance(25);
         while stage.phases.now() != Phase::Faults || Instant::now() < leave_at {
             let Some(packet) = client.packet(Duration::from_millis(50)).await? else { continue };
             let retained = stage.world.stream_offsets(reading.stream);
@@ -123,6 +126,9 @@ impl Reader {
                         && Instant::now() + UNACKNOWLEDGED_WITHIN >= leave_at
                     {
                         break;
+                    }
+                    if is_slow && publish.qos > 0 && stage.phases.now() == Phase::Faults {
+                        stage.pause(SLOW_MS.0, SLOW_MS.1).await;
                     }
                     Receiver::acknowledge(client, &publish).await?;
                 }
@@ -155,7 +161,14 @@ impl Reader {
         }
         let (message, offset) =
             (MessageId::parse(&publish.payload).ok()?, number_property(publish, "offset").ok()?);
-        client.note(Event::Streamed { message, offset, dup: publish.dup, new, retained });
+        client.note(Event::Streamed {
+            message,
+            offset,
+            dup: publish.dup,
+            new,
+            retained,
+            written_ms: client.written_ms(),
+        });
         self.next_offset = Some(offset + 1);
         (topic == cast::topic(message) && label.is_none_or(|label| label.parse() == Ok(offset))).then_some(())
     }

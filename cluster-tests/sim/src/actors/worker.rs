@@ -12,6 +12,7 @@ use super::receiver::{Receiver, number_property};
 use super::{Phase, Stage};
 use crate::client::{Client, Parting};
 use crate::history::{Answer, Attempt, Event, MessageId};
+use crate::now_ms;
 use crate::scenario::Sinks;
 use cluster_tests::mqtt::{self, Ack, AckKind, Options, Packet, Props, Publish, Version};
 
@@ -19,6 +20,9 @@ const POLL: Duration = Duration::from_millis(50);
 /// Upper bounds of the time until an answer, milliseconds.
 const PROMPT_MS: u64 = 30;
 const LATE_MS: u64 = 4 * ACK_TIMEOUT_MS;
+/// A long job is extended at this interval, for longer than a failover takes.
+const HEARTBEAT_MS: u64 = 250;
+const HEARTBEATS_MAX: u64 = 20;
 /// Longer than any run, clock jumps included.
 const PARK_MS: u64 = 3_600_000;
 
@@ -40,8 +44,8 @@ struct Worker {
     /// Answers to send, by due time and sequence number.
     planned: BTreeMap<(Instant, u64), (Attempt, Answer, Route)>,
     sequence: u64,
-    /// Answers at QoS 1 that await their PUBACK, by packet id.
-    unconfirmed: BTreeMap<u16, (Attempt, Answer)>,
+    /// Answers at QoS 1 that await their PUBACK, with the time at which they were sent, by packet id.
+    unconfirmed: BTreeMap<u16, (Attempt, Answer, u64)>,
 }
 
 /// Runs until the scenario is over.
@@ -106,8 +110,10 @@ impl Worker {
                 Some(Packet::Ack(Ack { kind: AckKind::PubAck, id, code, .. }))
                     if self.unconfirmed.contains_key(&id) =>
                 {
-                    if let Some((attempt, answer)) = self.unconfirmed.remove(&id).filter(|_| code == 0) {
-                        client.note(Event::AnswerConfirmed { attempt, answer });
+                    if let Some((attempt, answer, sent_ms)) =
+                        self.unconfirmed.remove(&id).filter(|_| code == 0)
+                    {
+                        client.note(Event::AnswerConfirmed { attempt, answer, sent_ms });
                     }
                 }
                 Some(other) => return Err(client.unexpected(&other)),
@@ -131,7 +137,9 @@ impl Worker {
         let message = MessageId::parse(&publish.payload).map_err(io::Error::other)?;
         let (job, number) = (number_property(&publish, "job-id")?, number_property(&publish, "attempt")?);
         let attempt = Attempt { job, number };
-        client.note(Event::Job { message, attempt, buried: self.stage.world.queue_tails().dead });
+        let token = number_property(&publish, "fencing-token").ok();
+        let buried = self.stage.world.queue_tails().dead;
+        client.note(Event::Job { message, attempt, buried, token, written_ms: client.written_ms() });
         let (prefix, original) = (format!("$worker/{WORK_QUEUE}/{job}/{number}"), cast::topic(message));
         let route = match self.subscription.0 {
             QUEUE_FILTER if publish.topic == original => Route::PubAck(publish.id),
@@ -160,6 +168,12 @@ impl Worker {
             78..81 if has_verbs => {
                 let extend = Answer::Extend { by_ms: LATE_MS + ACK_TIMEOUT_MS };
                 vec![(prompt_ms, extend), (prompt_ms + late_ms, Answer::Done)]
+            }
+            81..84 if has_verbs => {
+                let beats = rng.between(2, HEARTBEATS_MAX);
+                let extend = Answer::Extend { by_ms: 4 * HEARTBEAT_MS };
+                let answer = |beat| if beat < beats { extend } else { Answer::Done };
+                (0..=beats).map(|beat| (prompt_ms + beat * HEARTBEAT_MS, answer(beat))).collect()
             }
             0..84 => vec![(prompt_ms, Answer::Done)],
             84..91 => vec![(prompt_ms, failure)],
@@ -197,7 +211,7 @@ impl Worker {
         if self.stage.rng.chance(70) {
             // Packet id 1 belongs to the SUBSCRIBE.
             (publish.qos, publish.id) = (1, 2 + (sequence % 60_000) as u16);
-            self.unconfirmed.insert(publish.id, (attempt, answer));
+            self.unconfirmed.insert(publish.id, (attempt, answer, now_ms()));
         }
         mqtt::publish(Version::V5, &publish)
     }

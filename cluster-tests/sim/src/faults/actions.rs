@@ -6,6 +6,7 @@ use turmoil::Sim;
 
 use super::{Action, Faults};
 use crate::history::Event;
+use crate::kernel::Firewall;
 use crate::node::host;
 
 /// Time between two changes of a flapping link, milliseconds.
@@ -14,8 +15,11 @@ const FLAP_MS: (u64, u64) = (30, 600);
 const SLOW_MS: [u64; 3] = [40, 150, 600];
 /// Messages per million that a lossy link drops.
 const LOSS_MILLIONTHS: [u64; 3] = [500, 5_000, 30_000];
-/// Additional time for a sync on a slow disk, milliseconds.
-const SLOW_SYNC_MS: [u64; 3] = [30, 100, 400];
+/// Time from the hang of a disk until the store's write buffer is full, milliseconds.
+const BUFFER_FILL_MS: (u64, u64) = (0, 1_000);
+/// How far a skewed wall clock is off, and for how long, milliseconds.
+const SKEW_MS: (u64, u64) = (90_000, 600_000);
+const SKEWED_FOR_MS: (u64, u64) = (6_000, 25_000);
 /// Rates of inaccurate clocks. Within them, the slowest node still stops acknowledging before the fastest leader
 /// declares it down.
 const RATE_PERMILLE: (u64, u64) = (950, 1_051);
@@ -53,6 +57,11 @@ impl Faults {
                 Action::Unstall(node) => self.world.machine(node).set_stalled(false),
                 Action::FastDisk(node) => self.world.machine(node).disk.set_slowdown(Duration::ZERO),
                 Action::RightClock(node) => self.world.machine(node).clock.set_rate(1_000),
+                Action::Unskew(node) => self.world.machine(node).clock.set_skew(0),
+                Action::FillWriteBuffer(node) => self.world.machine(node).fill_write_buffer(),
+                Action::Unhang(node) => self.world.machine(node).set_disk_hung(false),
+                Action::OpenPort(node) => _ = self.world.machine(node).firewall.send_replace(Firewall::Open),
+                Action::EndImpairment => self.history.world(Event::ImpairmentEnded),
             }
         }
     }
@@ -157,15 +166,39 @@ impl Faults {
         self.later.push((until_ms, Action::Unstall(node)));
     }
 
-    /// Slows down the disk of `node`, or all disks: a quorum commits without a single slow one.
-    pub(super) fn slow_disks(&mut self, node: usize, until_ms: u64) {
-        let sync_ms = SLOW_SYNC_MS[self.rng.between(0, SLOW_SYNC_MS.len() as u64) as usize];
-        let all = self.rng.chance(50);
-        for machine in self.world.members().filter(|machine| all || machine.number == node) {
+    /// Slows down the disk of one node, or all disks.
+    pub(super) fn slow_disks(&mut self, only: Option<usize>, sync_ms: u64, until_ms: u64) {
+        for machine in self.world.members().filter(|machine| only.is_none_or(|node| machine.number == node)) {
             crate::trace(&format!("syncs of {} take {sync_ms} ms longer", machine.host()));
             machine.disk.set_slowdown(Duration::from_millis(sync_ms));
             self.later.push((until_ms, Action::FastDisk(machine.number)));
         }
+    }
+
+    pub(super) fn hang_disk(&mut self, node: usize, now_ms: u64, until_ms: u64) {
+        crate::trace(&format!("the disk of {} hangs until {until_ms}", host(node)));
+        self.world.machine(node).set_disk_hung(true);
+        if self.rng.chance(70) {
+            let full_ms = now_ms + self.rng.between(BUFFER_FILL_MS.0, BUFFER_FILL_MS.1);
+            self.later.push((full_ms, Action::FillWriteBuffer(node)));
+        }
+        self.later.push((until_ms, Action::Unhang(node)));
+    }
+
+    pub(super) fn block_port(&mut self, node: usize, until_ms: u64) {
+        let rule = self.rng.pick(&[Firewall::Reject, Firewall::Drop]);
+        crate::trace(&format!("{rule:?} at the peer port of {} until {until_ms}", host(node)));
+        self.world.machine(node).firewall.send_replace(rule);
+        self.later.push((until_ms, Action::OpenPort(node)));
+    }
+
+    pub(super) fn skew(&mut self, now_ms: u64) {
+        let node = self.any_member();
+        let by_ms = self.rng.between(SKEW_MS.0, SKEW_MS.1).cast_signed() * self.rng.pick(&[-1, 1]);
+        crate::trace(&format!("the wall clock of {} is off by {by_ms} ms", host(node)));
+        self.world.machine(node).clock.set_skew(by_ms);
+        let until_ms = now_ms + self.rng.between(SKEWED_FOR_MS.0, SKEWED_FOR_MS.1);
+        self.later.push((until_ms, Action::Unskew(node)));
     }
 
     pub(super) fn drift(&mut self, node: usize, until_ms: u64) {

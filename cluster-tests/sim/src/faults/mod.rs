@@ -1,6 +1,7 @@
 //! Faults of the nodes while clients work, drawn from the seed.
 
 mod actions;
+mod impair;
 mod refound;
 mod store;
 
@@ -10,6 +11,7 @@ use cluster::raft::Change;
 use turmoil::Sim;
 
 use self::store::StoreFaults;
+use super::actors::cast::ORDERS_WINDOW_MS;
 use super::history::{Event, History};
 use super::node::{FOUNDERS, MACHINES, Machine};
 use super::rng::Rng;
@@ -27,13 +29,17 @@ const REPLACED_MS: (u64, u64) = (1700, 3500);
 /// Durations of the stalls in a scenario with devices, and of the gaps between them, milliseconds.
 const STALL_MS: (u64, u64) = (800, 3500);
 const STALL_GAP_MS: (u64, u64) = (100, 1500);
+/// Additional time for a sync on a slow disk, milliseconds.
+const SLOW_SYNC_MS: [u64; 3] = [30, 100, 400];
 /// How often a change of the membership is tried.
 const CHANGE_TRIES: usize = 20;
-/// When a cluster is replaced, after the first faults, and how often that is tried then, milliseconds.
+/// When a cluster is replaced, after the first faults, and how often a fault's precondition is checked, milliseconds.
 const REFOUND_MS: (u64, u64) = (3_000, 9_000);
-const REFOUND_POLL_MS: u64 = 100;
+const POLL_MS: u64 = 100;
 /// The time between two interruptions of nodes that fetch stored messages, milliseconds.
 const INTERRUPT_GAP_MS: (u64, u64) = (0, 2_000);
+/// When the skew, the outage or the first impairment begins, milliseconds.
+const ONSET_MS: (u64, u64) = (500, 2_500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -70,10 +76,16 @@ pub enum Kind {
     Transfer,
     /// A node joins, or leaves for good.
     Membership,
+    /// A node's disk completes no I/O, and reports no error.
+    HungDisk,
+    /// A node's peer port accepts no traffic, while the connections that the node opens work.
+    BlockedPort,
 }
 
 impl Kind {
-    pub const ALL: [Self; 16] = [
+    /// Faults after which a node still takes part in Raft. They are drawn separately from the others.
+    pub const PARTIAL: [Self; 2] = [Self::HungDisk, Self::BlockedPort];
+    pub const GENERAL: [Self; 16] = [
         Self::Crash,
         Self::CrashTwo,
         Self::CrashAll,
@@ -107,6 +119,11 @@ enum Action {
     Unstall(usize),
     FastDisk(usize),
     RightClock(usize),
+    Unskew(usize),
+    FillWriteBuffer(usize),
+    Unhang(usize),
+    OpenPort(usize),
+    EndImpairment,
 }
 
 /// The faults of one run.
@@ -120,7 +137,10 @@ pub struct Faults {
     next_ms: u64,
     next_stall_ms: u64,
     next_interrupt_ms: u64,
-    /// Until it has happened.
+    next_impairment_ms: Option<u64>,
+    /// When these are due, until they have happened.
+    skew_ms: Option<u64>,
+    outage_ms: Option<u64>,
     refounding: Option<(u64, Refounding)>,
     store: StoreFaults,
     later: Vec<(u64, Action)>,
@@ -142,6 +162,10 @@ impl Faults {
         let store = StoreFaults::new(Rng::new(rng.between(0, u64::MAX), 0), scenario.store_faults.clone());
         let refounding =
             scenario.refounding.map(|how| (now_ms + rng.between(REFOUND_MS.0, REFOUND_MS.1), how));
+        let mut onset_ms = |happens: bool| happens.then(|| now_ms + rng.between(ONSET_MS.0, ONSET_MS.1));
+        let next_impairment_ms = onset_ms(scenario.impairments);
+        let skew_ms = onset_ms(scenario.skew);
+        let outage_ms = onset_ms(scenario.outage);
         let scenario = scenario.clone();
         Self {
             rng,
@@ -152,6 +176,9 @@ impl Faults {
             next_ms,
             next_stall_ms: now_ms,
             next_interrupt_ms: now_ms,
+            next_impairment_ms,
+            skew_ms,
+            outage_ms,
             refounding,
             store,
             later: Vec::new(),
@@ -185,12 +212,37 @@ impl Faults {
             self.crash(sim, node, until_ms);
         }
         if let Some((_, how)) = self.refounding.filter(|(due_ms, _)| !self.ended && now_ms >= *due_ms) {
-            self.refounding = (!self.refound(sim, how, now_ms)).then_some((now_ms + REFOUND_POLL_MS, how));
+            self.refounding = (!self.refound(sim, how, now_ms)).then_some((now_ms + POLL_MS, how));
         }
         if !self.ended && self.scenario.interrupts_catch_up && now_ms >= self.next_interrupt_ms {
             self.interrupt_catch_up(sim, now_ms);
         }
+        if !self.ended {
+            self.begin_long_faults(sim, now_ms);
+        }
         self.tell();
+    }
+
+    fn begin_long_faults(&mut self, sim: &mut Sim<'_>, now_ms: u64) {
+        if self.next_impairment_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            self.next_impairment_ms = Some(self.impair(sim, now_ms));
+        }
+        if self.skew_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
+            self.skew(now_ms);
+        }
+        if self.outage_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
+            let until_ms = now_ms + ORDERS_WINDOW_MS + self.rng.between(200, 1_500);
+            super::trace(&format!("an outage until {until_ms}"));
+            self.crash_all(sim, until_ms);
+        }
+    }
+
+    fn crash_all(&mut self, sim: &mut Sim<'_>, until_ms: u64) {
+        let all: Vec<usize> = self.world.members().map(|m| m.number).collect();
+        for node in all {
+            let extra_ms = self.rng.between(0, 300);
+            self.crash(sim, node, until_ms + extra_ms);
+        }
     }
 
     /// Restarts a node that is fetching stored messages, or cuts it off from its peers.
@@ -261,13 +313,7 @@ impl Faults {
                 self.crash(sim, node, until_ms);
                 self.crash(sim, other, until_ms + 500);
             }
-            Kind::CrashAll => {
-                let all: Vec<usize> = self.world.members().map(|m| m.number).collect();
-                for node in all {
-                    let extra_ms = self.rng.between(0, 300);
-                    self.crash(sim, node, until_ms + extra_ms);
-                }
-            }
+            Kind::CrashAll => self.crash_all(sim, until_ms),
             Kind::Cut => self.cut(sim, node, until_ms, nodes, clients),
             Kind::CutOneWay => self.cut_one_way(sim, node, until_ms, nodes, clients),
             Kind::CutAll => {
@@ -290,7 +336,12 @@ impl Faults {
             Kind::Slow => self.slow(sim, node, until_ms + 1_000, nodes, clients),
             Kind::Loss => self.lose_messages(sim, node, until_ms + 1_000, nodes, clients),
             Kind::Stall => self.stall(node, until_ms + 1_000),
-            Kind::SlowDisk => self.slow_disks(node, until_ms + 1_000),
+            Kind::SlowDisk => {
+                let sync_ms = self.rng.pick(&SLOW_SYNC_MS);
+                // A quorum commits without a single slow disk.
+                let only = self.rng.chance(50).then_some(node);
+                self.slow_disks(only, sync_ms, until_ms + 1_000);
+            }
             Kind::Drift => self.drift(node, until_ms + 5_000),
             Kind::Jump => self.jump(node),
             Kind::Transfer => {
@@ -298,6 +349,8 @@ impl Faults {
                 self.world.request_change(Change::TransferLeader(to), 1);
             }
             Kind::Membership => self.change_membership(node),
+            Kind::HungDisk => self.hang_disk(node, now_ms, until_ms + 2_000),
+            Kind::BlockedPort => self.block_port(node, until_ms + 2_000),
         }
     }
 

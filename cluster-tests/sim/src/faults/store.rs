@@ -100,8 +100,11 @@ impl StoreFaults {
 }
 
 /// The offset up to which the node has every record that it needs. `None`: it lacks one, or its state may be older than
-/// its files.
+/// its files, or it cannot make them durable.
 fn complete_upto(machine: &Machine) -> Option<u64> {
+    if machine.is_disk_hung() {
+        return None;
+    }
     machine.store().filter(|store| store.check_complete().is_ok()).map(|store| store.needed.next_offset)
 }
 

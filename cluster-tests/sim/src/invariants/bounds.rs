@@ -2,7 +2,7 @@
 //!
 //! The length of a node's log, the queue of a persistent session and the backlog of a clean connection stay within
 //! their limits, whatever is down. The part of a queue that is in the message store is trimmed in the background, so it
-//! may exceed the limit during a fault and for a few seconds after it. A node with a full volume cannot write a
+//! may exceed the limit during a fault and for a few seconds after it. A node with a full or hung disk cannot write a
 //! snapshot, and a leader retains the log for a follower that catches up from one, so the entries up to then do not count.
 //! Seen to fail when the log is never purged (raft/compaction.rs): seeds 1 and 5; when
 //! `push` (state/queues/queue.rs) drops nothing: seed 18.
@@ -30,20 +30,23 @@ pub struct Bounds {
     full: BTreeMap<(usize, String), usize>,
     /// Stored backlogs beyond their limit, by node and client: their last length, and since when they have not shrunk.
     untrimmed: BTreeMap<(usize, String), (usize, u64)>,
-    /// By node: the last entry that it applied while its volume was full, or while it retained log for a follower.
+    /// By node: the last entry that it applied while its disk was full or hung, or while it retained log for a follower.
     applied_while_full: BTreeMap<usize, u64>,
     has_faults: bool,
 }
 
 impl Bounds {
-    fn log(&mut self, machine: &Machine) -> Option<String> {
+    fn log(&mut self, machine: &Machine, latest: u64) -> Option<String> {
         let member = machine.member()?;
         let (status, config) = (member.raft.status(), member.raft.config().clone());
         // Only committed entries can be in a snapshot.
         let applied = status.applied.unwrap_or(0);
         let excused = self.applied_while_full.entry(machine.number).or_default();
-        if machine.volume().is_full() || member.raft.has_catch_ups() {
-            *excused = applied;
+        if machine.is_disk_hung() {
+            // It applies these in one burst afterwards.
+            *excused = latest;
+        } else if machine.volume().is_full() || member.raft.has_catch_ups() {
+            *excused = applied.max(*excused);
         }
         let kept = applied.saturating_sub(status.purged.unwrap_or(0).max(*excused));
         let most = config.snapshot_every + config.keep_log + PURGE_LAG;
@@ -116,8 +119,11 @@ impl Invariant for Bounds {
     }
 
     fn look(&mut self, world: &World) -> Option<String> {
+        let latest = world.members().filter_map(|machine| machine.member()?.raft.status().applied).max();
         world.members().find_map(|machine| {
-            self.log(machine).or_else(|| self.queues(machine)).or_else(|| connections(machine))
+            self.log(machine, latest.unwrap_or(0))
+                .or_else(|| self.queues(machine))
+                .or_else(|| connections(machine))
         })
     }
 }

@@ -139,7 +139,9 @@ impl Invariant for Jobs {
                     .then(|| format!("jobs: {} got {message} as {attempt}, which is {first}", entry.client));
             }
             Event::Answering { attempt, answer } => _ = self.answered.insert((attempt.job, answer)),
-            Event::AnswerConfirmed { attempt, answer } => _ = self.confirmed.insert((attempt.job, answer)),
+            Event::AnswerConfirmed { attempt, answer, .. } => {
+                _ = self.confirmed.insert((attempt.job, answer))
+            }
             Event::Redriven { ref letters } => self.redriven.extend(letters.clone()),
             _ => {}
         }

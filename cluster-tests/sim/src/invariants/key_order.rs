@@ -27,7 +27,7 @@ impl KeyOrder {
         while let Some(Entry { event, client, at_ms, .. }) = self.pending.front() {
             if let Event::Answering { attempt, .. } = event {
                 self.done.insert(attempt.job);
-            } else if let Event::Job { message, attempt, buried } = *event {
+            } else if let Event::Job { message, attempt, buried, .. } = *event {
                 let is_covered = self.copy.dead.len() as u64 >= buried;
                 let Some(position) = self.copy.position(attempt.job).filter(|_| is_covered) else { break };
                 let is_finished = |job: u64| {

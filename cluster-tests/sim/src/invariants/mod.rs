@@ -1,12 +1,14 @@
-//! What must always hold. Every invariant processes events as clients observe them, so the run stops at the first
-//! violation.
+//! What must always hold. Every invariant processes events as clients observe them. A violation begins with the
+//! invariant's name and a colon.
 
 mod attempts;
+mod available;
 mod bounds;
 pub mod budgets;
+mod consistent;
 mod copies;
+mod deduplicated;
 mod delivered;
-mod erased;
 mod expired;
 mod flow_ids;
 mod group_left;
@@ -31,9 +33,12 @@ mod sessions_kept;
 mod shared;
 mod state_equal;
 pub mod stored;
+mod stream_log;
 mod streamed;
 mod subacked;
 mod tenants;
+mod timeline;
+mod tokens;
 mod will_order;
 mod wills;
 
@@ -97,10 +102,14 @@ impl Invariants {
             Box::new(copies::Copies::default()),
             Box::new(bounds::Bounds::default()),
             Box::new(tenants::Tenants),
+            Box::new(available::Available::default()),
         ];
+        all.extend(consistent::all());
         if let Some(sinks) = scenario.sinks {
             all.push(Box::new(streamed::Streamed::new(sinks)));
-            all.push(Box::new(erased::Erased::default()));
+            all.push(Box::new(timeline::Timeline::default()));
+            all.push(Box::new(deduplicated::Deduplicated::default()));
+            all.push(Box::new(tokens::Tokens::new(sinks.is_ordered)));
             all.push(Box::new(jobs::Jobs::new(sinks)));
             all.push(Box::new(attempts::Attempts::new(scenario)));
             all.push(Box::new(released::Released::default()));

@@ -89,7 +89,7 @@ impl QueueCopy {
 }
 
 /// The records from `start` to `end`, or to the first that cannot be read.
-fn read(broker: &Broker, feed: FeedId, start: usize, end: u64) -> Vec<Arc<Record>> {
+pub fn read(broker: &Broker, feed: FeedId, start: usize, end: u64) -> Vec<Arc<Record>> {
     let mut records = Vec::new();
     while let next = (start + records.len()) as u64
         && next < end

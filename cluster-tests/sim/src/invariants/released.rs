@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::actors::cast;
-use crate::history::{Answer, Attempt, ConnId, Entry, Event};
+use crate::history::{Answer, Attempt, Entry, Event};
 use crate::world::World;
 
 /// A node closes a connection that was taken over within this time.
@@ -18,8 +18,6 @@ const TAKEOVER_MS: u64 = 100;
 #[derive(Default)]
 pub struct Released {
     attempts: BTreeMap<Attempt, Deliveries>,
-    /// When each answer was first sent.
-    answered_ms: BTreeMap<(ConnId, Attempt, Answer), u64>,
     /// By worker: it has received all that was sent on its connection before this time.
     read_until_ms: BTreeMap<&'static str, u64>,
     gaps: Vec<Gap>,
@@ -48,7 +46,7 @@ impl Released {
 }
 
 impl Invariant for Released {
-    fn see(&mut self, &Entry { at_ms, conn, client: worker, ref event }: &Entry) -> Option<String> {
+    fn see(&mut self, &Entry { at_ms, client: worker, ref event, .. }: &Entry) -> Option<String> {
         if !cast::is_worker(worker) {
             return None;
         }
@@ -67,11 +65,7 @@ impl Invariant for Released {
                 let first = Deliveries { first_ms: at_ms, unreleased: 0, released_ms: None };
                 self.attempts.entry(attempt).or_insert(first).unreleased += 1;
             }
-            Event::Answering { attempt, answer } => {
-                self.answered_ms.entry((conn, attempt, answer)).or_insert(at_ms);
-            }
-            Event::AnswerConfirmed { attempt, answer } => {
-                let sent_ms = self.answered_ms[&(conn, attempt, answer)];
+            Event::AnswerConfirmed { attempt, answer, sent_ms } => {
                 self.note_read(worker, sent_ms);
                 if matches!(answer, Answer::Release { .. } | Answer::Park) {
                     let deliveries = self.attempts.get_mut(&attempt)?;

@@ -114,7 +114,9 @@ impl Reader {
     }
 
     fn receive(&mut self, copy: &StreamCopy, entry: &Entry) -> Result<(), String> {
-        let Event::Streamed { message, offset, dup, new, ref retained } = entry.event else { return Ok(()) };
+        let Event::Streamed { message, offset, dup, new, ref retained, .. } = entry.event else {
+            return Ok(());
+        };
         self.tail_max.get_or_insert(retained.end);
         let stored = copy.messages.get(offset as usize);
         if stored != Some(&message) {

@@ -169,6 +169,7 @@ impl MemoryLog {
                 let (log, delay) = (self.clone(), delay + self.disk.image.lock().slowdown);
                 util::env::spawn(async move {
                     tokio::time::sleep(delay).await;
+                    util::env::simulated::disk_ready().await;
                     log.turn.lock().due = false;
                     log.sync();
                 });

@@ -6,6 +6,8 @@ mod bootstrap;
 mod endpoint;
 mod lifecycle;
 mod rejoin;
+#[cfg(feature = "testing")]
+mod simulated;
 mod start;
 
 use std::sync::Arc;
@@ -142,7 +144,7 @@ impl Node {
     pub(super) fn new(
         shared: &Shared,
         identity: Arc<Identity>,
-        sockets: Sockets,
+        sockets: impl Into<Option<Sockets>>,
         runtime: Handle,
         inquiries: Arc<dyn Inquiries>,
     ) -> Arc<Self> {
@@ -159,7 +161,7 @@ impl Node {
             runtime,
             inquiries,
             member: RwLock::new(None),
-            listeners: Mutex::new(Some(sockets)),
+            listeners: Mutex::new(sockets.into()),
             acceptors: shared.acceptors.clone(),
             ticket_keys: shared.ticket_keys.clone(),
             lifecycle: Lifecycle::new(),

@@ -1,9 +1,11 @@
-//! Clocks of simulated machines. There is one true time; each machine's clock deviates from it as the
+//! Clocks and disks of simulated machines. There is one true time; each machine's clock deviates from it as the
 //! simulation chooses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
@@ -14,15 +16,22 @@ const ORIGIN_MS: u64 = 86_400_000;
 pub(super) const BOOT_ID: u128 = 1;
 /// The rate of an accurate clock.
 const RIGHT_PERMILLE: u64 = 1000;
+/// The Unix time at which the machines booted, milliseconds.
+const BOOTED_AT_MS: u64 = 1_800_000_000_000;
+const HUNG_DISK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 thread_local! {
     static NOW_MS: Cell<u64> = const { Cell::new(0) };
     static CLOCKS: RefCell<HashMap<Id, Arc<HostClock>>> = RefCell::default();
+    static DISKS: RefCell<HashMap<Id, Arc<HostDisk>>> = RefCell::default();
     static BORROWED: RefCell<Option<Arc<HostClock>>> = const { RefCell::new(None) };
 }
 
-/// A machine's clock. It never goes back.
-pub struct HostClock(Mutex<Course>);
+/// A machine's clocks. The boot clock never goes back; the wall clock follows it at an offset.
+pub struct HostClock {
+    course: Mutex<Course>,
+    skew_ms: AtomicI64,
+}
 
 /// What a clock shows from `since_ms` on, which is true time.
 #[derive(Clone, Copy)]
@@ -42,23 +51,62 @@ impl HostClock {
     /// Sets the clock's rate from now on: 1100 gains a tenth.
     pub fn set_rate(&self, permille: u64) {
         let now_ms = NOW_MS.get();
-        let mut course = self.0.lock();
+        let mut course = self.course.lock();
         *course = Course { since_ms: now_ms, shows_ms: course.at(now_ms), rate_permille: permille };
     }
 
     /// Advances the clock at once, as a suspension of the machine does.
     pub fn jump(&self, ms: u64) {
-        self.0.lock().shows_ms += ms;
+        self.course.lock().shows_ms += ms;
+    }
+
+    /// Offsets the wall clock alone, as a bad time server does.
+    pub fn set_skew(&self, ms: i64) {
+        self.skew_ms.store(ms, Ordering::Relaxed);
     }
 
     fn now_ms(&self) -> u64 {
-        self.0.lock().at(NOW_MS.get())
+        self.course.lock().at(NOW_MS.get())
     }
 }
 
 impl Default for HostClock {
     fn default() -> Self {
-        Self(Mutex::new(Course { since_ms: 0, shows_ms: ORIGIN_MS, rate_permille: RIGHT_PERMILLE }))
+        let course = Course { since_ms: 0, shows_ms: ORIGIN_MS, rate_permille: RIGHT_PERMILLE };
+        Self { course: Mutex::new(course), skew_ms: AtomicI64::new(0) }
+    }
+}
+
+/// Whether a machine's disk completes I/O.
+#[derive(Default)]
+pub struct HostDisk {
+    is_hung: AtomicBool,
+}
+
+impl HostDisk {
+    pub fn set_hung(&self, is_hung: bool) {
+        self.is_hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    pub fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Relaxed)
+    }
+}
+
+/// Makes [`disk_ready`] on the current runtime wait for this disk.
+///
+/// # Panics
+/// Outside a runtime.
+pub fn use_disk(disk: Arc<HostDisk>) {
+    DISKS.with_borrow_mut(|disks| disks.insert(Handle::current().id(), disk));
+}
+
+/// Waits while the current runtime's disk hangs.
+pub async fn disk_ready() {
+    let Ok(runtime) = Handle::try_current() else { return };
+    let Some(disk) = DISKS.with_borrow(|disks| disks.get(&runtime.id()).cloned()) else { return };
+    while disk.is_hung() {
+        tokio::time::sleep(HUNG_DISK_POLL_INTERVAL).await;
     }
 }
 
@@ -83,17 +131,25 @@ pub fn with_clock<T>(clock: &Arc<HostClock>, work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// What the current runtime's clock shows, milliseconds.
-pub(super) fn boot_ms() -> u64 {
-    if let Some(clock) = BORROWED.with_borrow(Option::clone) {
-        return clock.now_ms();
-    }
-    let here = Handle::try_current().map(|here| here.id()).ok();
-    let own = here.and_then(|id| CLOCKS.with_borrow(|all| all.get(&id).cloned()));
-    own.map_or_else(|| ORIGIN_MS + NOW_MS.get(), |clock| clock.now_ms())
+fn current_clock() -> Option<Arc<HostClock>> {
+    BORROWED.with_borrow(Option::clone).or_else(|| {
+        let runtime = Handle::try_current().ok()?;
+        CLOCKS.with_borrow(|clocks| clocks.get(&runtime.id()).cloned())
+    })
 }
 
-/// Wall time that begins with the simulation.
+/// What the current runtime's clock shows, milliseconds.
+pub(super) fn boot_ms() -> u64 {
+    current_clock().map_or_else(|| ORIGIN_MS + NOW_MS.get(), |clock| clock.now_ms())
+}
+
+/// The current runtime's wall clock, in Unix milliseconds.
 pub(super) fn wall_ms() -> u64 {
-    1_800_000_000_000 + boot_ms()
+    let Some(clock) = current_clock() else { return true_wall_ms() };
+    (BOOTED_AT_MS + clock.now_ms()).saturating_add_signed(clock.skew_ms.load(Ordering::Relaxed))
+}
+
+/// What an accurate wall clock shows, in Unix milliseconds.
+pub fn true_wall_ms() -> u64 {
+    BOOTED_AT_MS + ORIGIN_MS + NOW_MS.get()
 }
