@@ -1,11 +1,12 @@
 //! Decides when a snapshot is taken, and how much of the log before it is kept. Both follow the size of the state.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use state::LogIndex;
+use state::{LogIndex, NodeId};
 use tracing::warn;
 use util::env;
 
@@ -13,6 +14,8 @@ use super::NodeConfig;
 use super::catch_up::CatchUps;
 use super::group::Group;
 use super::growth::LogGrowth;
+use super::network::StreamResets;
+use super::status::FollowerStatus;
 
 /// How often the size of the log is checked.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -30,6 +33,8 @@ const BURST_TAIL_DIVISOR: u64 = 16;
 /// A burst has ended when the log grows this many times slower than at its peak, measured over `BURST_WINDOW`.
 const BURST_RATE_DIVISOR: u64 = 16;
 const BURST_WINDOW: Duration = Duration::from_secs(3);
+/// How long a follower may hold up a purge without acknowledging an entry. It then needs a snapshot.
+const BLOCKER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The limits for a state of some size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,10 +96,33 @@ impl Burst {
     }
 }
 
+/// Finds the followers that hold up a purge without making progress.
+#[derive(Default)]
+struct PurgeBlockers(BTreeMap<NodeId, (Option<LogIndex>, env::Instant)>);
+
+impl PurgeBlockers {
+    /// Those that lack entries up to `upto`, and have acknowledged none for [`BLOCKER_TIMEOUT`].
+    fn stuck(&mut self, followers: &[FollowerStatus], upto: LogIndex, now: env::Instant) -> BTreeSet<NodeId> {
+        let before = std::mem::take(&mut self.0);
+        let mut stuck = BTreeSet::new();
+        for follower in followers.iter().filter(|follower| follower.matched < Some(upto)) {
+            let unchanged = before.get(&follower.node).filter(|(matched, _)| *matched == follower.matched);
+            let since = unchanged.map_or(now, |(_, since)| *since);
+            if now >= since + BLOCKER_TIMEOUT {
+                stuck.insert(follower.node);
+            } else {
+                self.0.insert(follower.node, (follower.matched, since));
+            }
+        }
+        stuck
+    }
+}
+
 pub(super) struct Compactor {
     pub group: Arc<Group>,
     pub growth: Arc<LogGrowth>,
     pub catch_ups: Arc<CatchUps>,
+    pub resets: StreamResets,
     /// The free disk space that the log may use for lagging followers.
     pub spare_bytes: AtomicU64,
 }
@@ -107,8 +135,10 @@ impl Compactor {
         let mut ticks = env::ticks(INTERVAL);
         let mut burst = Burst { window_began: env::now(), log_bytes: growth.total_bytes(), peak_bytes: 0 };
         let (mut triggered, mut purged, mut was_overrun) = (0, 0, false);
+        let mut blockers = PurgeBlockers::default();
         loop {
             ticks.tick().await;
+            self.unblock_purge(purged, &mut blockers);
             let stats = growth.snapshots();
             let bounds = Bounds::new(config, stats.bytes, self.spare_bytes.load(Ordering::Relaxed));
             let (applied, snapshot) = {
@@ -149,6 +179,20 @@ impl Compactor {
             if raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Resets the streams of stuck followers while the purge up to `upto` is postponed. Otherwise a follower whose disk
+    /// hangs would make the log grow until the leader's disk is full.
+    fn unblock_purge(&self, upto: LogIndex, blockers: &mut PurgeBlockers) {
+        let purged = self.group.raft.data_metrics().borrow_watched().purged.map_or(0, |id| id.index);
+        if purged >= upto {
+            *blockers = PurgeBlockers::default();
+            return;
+        }
+        let stuck = blockers.stuck(&self.group.status().followers, upto, env::now());
+        if !stuck.is_empty() {
+            self.resets.reset(stuck);
         }
     }
 
@@ -204,6 +248,23 @@ mod tests {
             NodeConfig { snapshot_log_bytes: 500 * MIB, kept_log_bytes: MIB, ..NodeConfig::default() };
         let bounds = Bounds::new(&config, 1_024 * MIB, u64::MAX);
         assert_eq!((bounds.burst_bytes, bounds.kept_bytes), (u64::MAX, MIB));
+    }
+
+    #[test]
+    fn only_a_follower_without_progress_loses_its_hold_on_the_log() {
+        let (mut blockers, start) = (PurgeBlockers::default(), env::now());
+        let mut stuck = |matched: [LogIndex; 3], now| {
+            let follower = |(node, matched)| FollowerStatus {
+                node,
+                matched: Some(matched),
+                lag: 0,
+                answered_ms_ago: None,
+            };
+            blockers.stuck(&(1..).zip(matched).map(follower).collect::<Vec<_>>(), 100, now)
+        };
+        assert!(stuck([10, 10, 100], start).is_empty());
+        assert_eq!(stuck([10, 11, 100], start + BLOCKER_TIMEOUT), [1].into());
+        assert_eq!(stuck([10, 11, 100], start + 2 * BLOCKER_TIMEOUT), [2].into());
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl StreamResets {
     /// Completes at the next reset of the stream to `target`.
     async fn next(resets: &mut watch::Receiver<BTreeSet<NodeId>>, target: NodeId) -> Status {
         while resets.changed().await.is_ok() && !resets.borrow_and_update().contains(&target) {}
-        Status::aborted("the append stream was reset, because it holds up an erasure")
+        Status::aborted("the append stream was reset, because it holds up a purge of the log")
     }
 }
 

@@ -229,12 +229,12 @@ impl Node {
             group: group.clone(),
             log: store.clone(),
             snapshots,
-            resets,
+            resets: resets.clone(),
             catch_ups: catch_ups.clone(),
             erased: Mutex::default(),
         });
         let spare_bytes = AtomicU64::new(u64::MAX);
-        let compactor = Arc::new(Compactor { group: group.clone(), growth, catch_ups, spare_bytes });
+        let compactor = Arc::new(Compactor { group: group.clone(), growth, catch_ups, resets, spare_bytes });
         let watchdog = Arc::new(Watchdog::new(group.clone(), applied.clone(), log_writes));
         // One task: several that wake up together also wake a second thread, which finds nothing to do. And heartbeats
         // must not continue while the watchdog is blocked.
