@@ -186,6 +186,16 @@ impl Reservation {
         Ok(())
     }
 
+    pub fn has_overdraft(&self) -> bool {
+        self.has_overdraft
+    }
+
+    /// Hands the overdraft, if this reservation has it, to another of its category.
+    pub fn pass_overdraft(&mut self, to: &mut Self) {
+        debug_assert_eq!(self.category, to.category);
+        to.has_overdraft |= std::mem::take(&mut self.has_overdraft);
+    }
+
     /// Gives up the overdraft, if this reservation has it. Its size does not change.
     pub fn repay(&mut self) {
         if std::mem::take(&mut self.has_overdraft) {

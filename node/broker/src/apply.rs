@@ -360,7 +360,7 @@ impl Applier {
             }
             Effect::ReplayNext { client, node, epoch, incarnation } => {
                 if local.is_current(node, epoch) {
-                    local.log.propose_detached(Command::Replay { client, incarnation });
+                    broker.pacer.pace_replay(client, incarnation);
                 }
             }
             Effect::Settings(change) => broker.acl.enforce(&change),

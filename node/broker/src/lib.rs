@@ -19,6 +19,7 @@ mod lease;
 mod lifecycle;
 mod node;
 mod observe;
+mod pacer;
 mod publish;
 mod quotas;
 mod service;
@@ -51,6 +52,7 @@ use crate::deliver::queue::SessionQueues;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
+use crate::pacer::Pacer;
 use crate::publish::Publisher;
 use crate::publish::delayed::DelayedMessages;
 use crate::shared::SharedSubscriptions;
@@ -130,6 +132,7 @@ pub struct Broker {
     pub work_queues: Arc<WorkQueues>,
     pub flow_queues: Arc<FlowQueues>,
     index: Arc<IndexLock>,
+    pacer: Arc<Pacer>,
     queues: Arc<SessionQueues>,
     dispatcher: Arc<Dispatcher>,
     shared: Arc<SharedSubscriptions>,
@@ -154,7 +157,7 @@ impl Broker {
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
-        let fan_out = publish::fan_out::FanOutWindow::new(&node, &index);
+        let pacer = Pacer::new(&node, &index);
         let publisher = Publisher::new(
             &node,
             &gate,
@@ -165,7 +168,7 @@ impl Broker {
             &dispatcher,
             &shared,
             &delayed,
-            &fan_out,
+            &pacer,
         );
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &gate, &acl, &backlogs);
@@ -185,7 +188,7 @@ impl Broker {
                 &presubscriptions,
                 &queues,
                 &events,
-                &fan_out,
+                &pacer,
             ),
             disconnect: DisconnectHandler::new(
                 &node,
@@ -194,7 +197,7 @@ impl Broker {
                 &shared,
                 &queues,
                 &events,
-                &fan_out,
+                &pacer,
                 &publisher,
             ),
             flow_queues: FlowQueues::new(&node, &backlogs),
@@ -219,6 +222,7 @@ impl Broker {
             subscriptions,
             presubscriptions,
             index,
+            pacer,
             queues,
             dispatcher,
             shared,

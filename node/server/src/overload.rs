@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use accounting::Category;
+use cluster::raft::Propose as _;
 use session::overload::{Controller, Inputs, Level};
 use session::{Context, Metric};
 use tokio::runtime::Handle;

@@ -189,6 +189,7 @@ impl Inbound {
             }
             let Some(mut partial) = self.partial.take() else { break };
             let used = self.run(conn, &partial.bytes, &mut batch);
+            partial.pass_overdraft(conn);
             if used < partial.bytes.len() {
                 partial.consume(used);
                 self.partial = Some(partial);

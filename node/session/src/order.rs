@@ -58,6 +58,8 @@ pub struct PublishOrder {
     reservation: Option<Box<Reservation>>,
     /// The held messages exceed the client's share of memory.
     is_memory_short: bool,
+    /// The held messages wait for their owner's turn at the log. Thousands of connections may, so none has an allowance.
+    awaits_turn: bool,
     /// Too much is waiting for the log.
     congested: bool,
     /// It is a bulk publisher, and the log is saturated.
@@ -125,7 +127,8 @@ impl PublishOrder {
 
     /// Records the held messages in the node's account. They were read already, so only further reading can be paused.
     pub(crate) fn charge_held(&mut self, conn: &Conn) {
-        if self.held_bytes <= ALLOWANCE_BYTES {
+        self.awaits_turn &= !self.held.is_empty();
+        if self.held_bytes <= ALLOWANCE_BYTES && !self.awaits_turn {
             (self.reservation, self.is_memory_short) = (None, false);
             return;
         }
@@ -133,6 +136,22 @@ impl PublishOrder {
             self.reservation.get_or_insert_with(|| Box::new(conn.buffer_reservation(Category::Inbound)));
         reservation.resize(self.held_bytes as u64);
         self.is_memory_short = reservation.room_at(Priority::Low) == 0;
+    }
+
+    /// Takes over the overdraft of a packet that is now held. Otherwise each connection in turn could overdraw the budget.
+    pub(crate) fn inherit_overdraft(&mut self, packet: &mut Reservation) {
+        if let Some(reservation) = &mut self.reservation {
+            packet.pass_overdraft(reservation);
+        }
+    }
+
+    /// The next publish has to wait for its owner's turn at the log.
+    pub fn await_turn(&mut self) {
+        self.awaits_turn = true;
+    }
+
+    pub fn awaits_turn(&self) -> bool {
+        self.awaits_turn
     }
 
     fn under_way(&self) -> usize {

@@ -12,8 +12,8 @@ use crate::access::log_in::LogInPolicy;
 use crate::deliver::queue::SessionQueues;
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
+use crate::pacer::Pacer;
 use crate::publish::Publisher;
-use crate::publish::fan_out::FanOutWindow;
 use crate::shared::SharedSubscriptions;
 use crate::subscribe::Subscriptions;
 
@@ -25,7 +25,7 @@ pub struct DisconnectHandler {
     shared: Arc<SharedSubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
-    fan_out: Arc<FanOutWindow>,
+    pacer: Arc<Pacer>,
     publisher: Arc<Publisher>,
     pub conflicts: ClientIdConflicts,
 }
@@ -39,7 +39,7 @@ impl DisconnectHandler {
         shared: &Arc<SharedSubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
-        fan_out: &Arc<FanOutWindow>,
+        pacer: &Arc<Pacer>,
         publisher: &Arc<Publisher>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -49,7 +49,7 @@ impl DisconnectHandler {
             shared: shared.clone(),
             queues: queues.clone(),
             events: events.clone(),
-            fan_out: fan_out.clone(),
+            pacer: pacer.clone(),
             publisher: publisher.clone(),
             conflicts: ClientIdConflicts::default(),
         })
@@ -59,6 +59,10 @@ impl DisconnectHandler {
     pub(crate) fn ended(&self, conn: &Arc<Conn>, why: Ended) {
         let Some((client, incarnation)) = conn.claim() else { return };
         let has_disconnected = matches!(why, Ended::Disconnect { .. });
+        // After a takeover they would follow the will, and what the new connection has published.
+        if why != Ended::Closed(Cause::TakenOver) {
+            self.publisher.expedite_held(conn);
+        }
         let mut lost = 0;
         match conn.publish_order().lock().as_mut() {
             Some(order) if has_disconnected => order.disconnect(),
@@ -98,9 +102,9 @@ impl DisconnectHandler {
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.
         let may_wait = !blocks_reconnect && expiry_s.is_none();
         let fires_will = will == WillFate::Fire && self.node.state().sessions().has_will(client);
-        let (node, fan_out, ended, why) = (self.node.clone(), self.fan_out.clone(), conn.clone(), gone(why));
+        let (node, pacer, ended, why) = (self.node.clone(), self.pacer.clone(), conn.clone(), gone(why));
         let propose = move || {
-            fan_out.pace_release(release, move |release, permit| {
+            pacer.pace_release(release, move |release, permit| {
                 // Whether it was committed or abandoned, the client has nothing more to wait for.
                 let done = Box::new(move |_| {
                     drop(permit);

@@ -34,7 +34,7 @@ use crate::admission::{NO_MEMORY, Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
 use crate::node::LocalNode;
-use crate::publish::fan_out::{FanOutWindow, Permit};
+use crate::pacer::{Pacer, Permit};
 use crate::publish::stamps::SenderStamps;
 use crate::subscribe::presubscribe::Presubscriptions;
 
@@ -81,7 +81,7 @@ pub(crate) struct ConnectHandler {
     presubscriptions: Arc<Presubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
-    fan_out: Arc<FanOutWindow>,
+    pacer: Arc<Pacer>,
     pub flushes: Arc<Flushes>,
     /// Connections whose claim is on its way through the log, by connection id.
     claiming: Mutex<BTreeMap<u64, Arc<Conn>>>,
@@ -99,7 +99,7 @@ impl ConnectHandler {
         presubscriptions: &Arc<Presubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
-        fan_out: &Arc<FanOutWindow>,
+        pacer: &Arc<Pacer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -111,7 +111,7 @@ impl ConnectHandler {
             presubscriptions: presubscriptions.clone(),
             queues: queues.clone(),
             events: events.clone(),
-            fan_out: fan_out.clone(),
+            pacer: pacer.clone(),
             flushes: Flushes::new(node),
             claiming: Mutex::default(),
         })
@@ -203,10 +203,10 @@ impl ConnectHandler {
             pending.has_flushed = true;
             return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
         }
-        let Some((owner, fan_out)) = self.fan_out.cost_of_log_in(&pending.claim) else {
+        let Some((owner, cost)) = self.pacer.cost_of_log_in(&pending.claim) else {
             return self.propose_claim(pending, Permit::EXEMPT);
         };
-        self.fan_out.pace(owner, fan_out, move |permit| {
+        self.pacer.pace(owner, cost, move |permit| {
             if !this.refuse_if_superseded(&pending) {
                 this.propose_claim(pending, permit);
             }
@@ -369,7 +369,7 @@ impl ConnectHandler {
         let (client, will) = (client.clone(), WillFate::Fire);
         let release = Release::new(client, incarnation, will);
         let node = self.node.clone();
-        self.fan_out.pace_release(release, move |release, permit| {
+        self.pacer.pace_release(release, move |release, permit| {
             node.log.propose(log_off(&node, release, Gone::Lost), Box::new(move |_| drop(permit)));
         });
     }

@@ -68,6 +68,11 @@ impl Log {
         self.proposer.is_congested()
     }
 
+    /// See [`Propose::congestion`].
+    pub(crate) fn congestion(&self) -> f64 {
+        self.proposer.congestion()
+    }
+
     /// Whether bulk publishers should pause.
     pub(crate) fn is_saturated(&self) -> bool {
         self.proposer.is_saturated()

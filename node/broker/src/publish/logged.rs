@@ -8,9 +8,9 @@ use session::{AckTicket, Cause, Conn, Durability, PublishOrder, Reason};
 use state::{Command, Incarnation, Outcome, Publish, message_id};
 
 use super::admit::{Admitted, Candidate};
-use super::fan_out::Permit;
 use super::{Order, Publisher, Request};
 use crate::lease::NO_QUORUM;
+use crate::pacer::Permit;
 
 impl Publisher {
     pub(crate) fn send_logged(

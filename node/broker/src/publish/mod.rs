@@ -12,7 +12,6 @@ mod births;
 pub mod delayed;
 mod direct;
 mod explain;
-pub(crate) mod fan_out;
 mod logged;
 pub mod operator;
 pub(crate) mod refusal;
@@ -34,7 +33,6 @@ use util::env::Instant;
 
 use self::births::SparkplugRole;
 use self::delayed::{DelayedMessages, NotDelayed, final_topic};
-use self::fan_out::{FanOutWindow, Permit};
 use self::refusal::{refuse, refuse_with_successors};
 use crate::access::Acl;
 use crate::admission::StateAdmission;
@@ -42,6 +40,7 @@ use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
+use crate::pacer::{Cost, Pacer, Permit};
 use crate::quotas::QuotaEnforcer;
 use crate::shared::SharedSubscriptions;
 
@@ -118,6 +117,16 @@ impl Plan {
     }
 }
 
+/// Where a connection stands with the [`Pacer`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    Awaited,
+    /// Its next publish gets a permit ahead of other connections.
+    Granted,
+    /// It is ending.
+    Last,
+}
+
 /// Whether a publish may go now.
 #[derive(PartialEq, Eq)]
 enum Admission {
@@ -139,7 +148,7 @@ pub struct Publisher {
     delayed: Arc<DelayedMessages>,
     admission: Arc<StateAdmission>,
     quotas: Arc<QuotaEnforcer>,
-    fan_out: Arc<FanOutWindow>,
+    pacer: Arc<Pacer>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -160,7 +169,7 @@ impl Publisher {
         dispatcher: &Arc<Dispatcher>,
         shared: &Arc<SharedSubscriptions>,
         delayed: &Arc<DelayedMessages>,
-        fan_out: &Arc<FanOutWindow>,
+        pacer: &Arc<Pacer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -172,7 +181,7 @@ impl Publisher {
             delayed: delayed.clone(),
             admission: admission.clone(),
             quotas: quotas.clone(),
-            fan_out: fan_out.clone(),
+            pacer: pacer.clone(),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
             held_wills: Mutex::default(),
@@ -286,7 +295,7 @@ impl Publisher {
         let is_free = order.as_deref().is_none_or(|order| order.admits(plan.path));
         let made = if is_free
             && admission == Admission::Admitted
-            && let Some(permit) = self.permit(conn, &order, plan.fan_out, false)
+            && let Some(permit) = self.permit(&request, &mut order, &plan, Turn::Awaited)
         {
             self.send(&request, &mut order, &plan, permit)
         } else {
@@ -400,13 +409,50 @@ impl Publisher {
 
     /// Sends held publishes until one has to wait.
     fn drain_held(self: &Arc<Self>, conn: &Arc<Conn>) {
-        self.resume_held(conn, false);
+        self.resume_held(conn, Turn::Awaited);
     }
 
-    /// With `has_turn`, the first publish gets its [`Permit`] ahead of other connections.
-    fn resume_held(self: &Arc<Self>, conn: &Arc<Conn>, has_turn: bool) {
+    /// Proposes the publishes that an ending connection holds only because of their size. Its end would discard some, and
+    /// its will or the client's next connection would overtake the others.
+    pub(crate) fn expedite_held(self: &Arc<Self>, conn: &Arc<Conn>) {
+        if conn.publish_order().lock().as_deref().is_some_and(PublishOrder::awaits_turn) {
+            self.resume_held(conn, Turn::Last);
+        }
+    }
+
+    /// `None`: the caller must hold the publish, and is resumed in its turn.
+    #[inline]
+    fn permit(
+        self: &Arc<Self>,
+        request: &Request<'_>,
+        order: &mut Order,
+        plan: &Plan,
+        turn: Turn,
+    ) -> Option<Permit> {
+        // A node that is cut off gets no permits back, and its clients must not wait for them.
+        if plan.path == Path::Direct || order.as_deref().is_some_and(PublishOrder::is_given_up) {
+            return Some(Permit::EXEMPT);
+        }
+        let cost = if turn == Turn::Last {
+            Cost::of_fan_out(plan.fan_out)
+        } else {
+            self.pacer.cost_of_publish(plan.fan_out, request.publication.size_bytes())
+        };
+        if cost.is_exempt() {
+            return Some(Permit::EXEMPT);
+        }
+        let (this, conn) = (self.clone(), request.conn.clone());
+        let resume = move || this.resume_held(&conn, Turn::Granted);
+        let permit = self.pacer.permit(request.conn, cost, turn == Turn::Granted, resume);
+        if permit.is_none() {
+            order.get_or_insert_default().await_turn();
+        }
+        permit
+    }
+
+    fn resume_held(self: &Arc<Self>, conn: &Arc<Conn>, turn: Turn) {
         let mut order = conn.publish_order().lock();
-        self.send_held(conn, &mut order, has_turn);
+        self.send_held(conn, &mut order, turn);
         let will = self.take_due_will(conn, &mut order);
         if let Some(order) = order.as_deref_mut() {
             conn.backpressure().update(order);
@@ -421,7 +467,7 @@ impl Publisher {
     }
 
     /// Stops at the first publish that has to go on waiting.
-    fn send_held(self: &Arc<Self>, conn: &Arc<Conn>, order: &mut Order, mut has_turn: bool) {
+    fn send_held(self: &Arc<Self>, conn: &Arc<Conn>, order: &mut Order, mut turn: Turn) {
         self.wait_again_if_leased(order);
         while let Some(held) = order.as_mut().and_then(|order| order.next_held()) {
             // It arrived in an epoch that has ended. Its client was disconnected, and sends the message again.
@@ -443,9 +489,11 @@ impl Publisher {
             if admission == Admission::Admitted {
                 self.fence(conn, order, plan.path);
                 if order.as_deref().is_none_or(|order| order.admits_held(plan.path))
-                    && let Some(permit) =
-                        self.permit(conn, order, plan.fan_out, std::mem::take(&mut has_turn))
+                    && let Some(permit) = self.permit(&request, order, &plan, turn)
                 {
+                    if turn == Turn::Granted {
+                        turn = Turn::Awaited;
+                    }
                     self.send(&request, order, &plan, permit);
                     continue;
                 }

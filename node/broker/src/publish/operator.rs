@@ -6,15 +6,15 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, topic};
-use state::{ApiCredential, Command, DelayedId, Outcome, Publish, Unchanged};
+use state::{ApiCredential, Command, DelayedId, Outcome, Publish, RefusalCause, Unchanged};
 use tokio::sync::oneshot;
 
 use super::Publisher;
 use super::admit::{Admitted, Candidate};
-use super::fan_out::Permit;
 use super::refusal::reason_code;
 use crate::node::credential::current_credential;
 use crate::node::log::ChangeFailed;
+use crate::pacer::Permit;
 
 /// The result of an operator's publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,9 +60,14 @@ impl Publisher {
             let (this, owner) = (self.clone(), Owner::of_publisher(None, &message.publisher));
             // Read now, because another task may end the wait.
             let credential = current_credential();
-            self.fan_out.pace(owner, fan_out, move |permit| {
-                this.propose_as_operator(message, credential, permit, answer)
-            });
+            let cost = self.pacer.cost_of_publish(fan_out, message.size_bytes());
+            if self.pacer.is_overrun_by(&owner) {
+                answer(Ok(Published::refused(reason_code(RefusalCause::LogFull))));
+            } else {
+                self.pacer.pace(owner, cost, move |permit| {
+                    this.propose_as_operator(message, credential, permit, answer)
+                });
+            }
         }
         async { outcome.await.unwrap_or(Err(Abandoned)) }
     }

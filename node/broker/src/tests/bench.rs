@@ -33,6 +33,9 @@ pub const SOON: Duration = Duration::from_secs(20);
 /// Delayed messages for which there is room.
 pub const DELAYED_MAX: u32 = 3;
 
+/// The capacity of a node's proposal queue.
+pub const QUEUE_COMMANDS: usize = 65_536;
+
 /// A node's commands on their way to the log, as its proposer keeps them, and whether the log is congested and saturated.
 #[derive(Default)]
 struct Hand(Mutex<Commands>, AtomicBool, AtomicBool);
@@ -66,6 +69,10 @@ impl Propose for Hand {
 
     fn is_congested(&self) -> bool {
         self.1.load(Ordering::Relaxed)
+    }
+
+    fn congestion(&self) -> f64 {
+        self.0.lock().waiting.len() as f64 / QUEUE_COMMANDS as f64
     }
 
     fn is_saturated(&self) -> bool {

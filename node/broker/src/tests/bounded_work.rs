@@ -5,7 +5,9 @@ use session::testing::encoded;
 use state::Change;
 use state::limits::FAN_OUT_MAX;
 
+use super::bench::QUEUE_COMMANDS;
 use super::*;
+use crate::pacer::BYTES_MIN;
 
 /// Subscribes to filters of distinct shapes of 16 levels. Returns how many subscriptions the client has afterwards.
 async fn overlap(bench: &mut Bench, client: &mut Client, numbers: std::ops::Range<usize>) -> usize {
@@ -151,9 +153,106 @@ async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
     let before = bench.commands().count();
     bench.settle().await;
     let applied: Vec<_> = bench.commands().skip(before).filter_map(client).collect();
-    assert_eq!(applied, ["-polite", "+bystander", "-lost", "-large", "+large"]);
+    assert_eq!(applied, ["-polite", "+bystander", "-large", "+large", "-lost"]);
     assert_eq!(resumed.take(), ["CONNACK 00"]);
     assert_eq!(bench.broker(A).state().seen().wills_published, 1);
+}
+
+/// A payload that fills the window of a saturated log.
+fn picture(name: &str) -> String {
+    format!("{name} {}", "x".repeat(BYTES_MIN))
+}
+
+fn waiting_names(bench: &Bench) -> Vec<String> {
+    waiting_payloads(bench).iter().filter_map(|payload| payload.split(' ').next()).map(String::from).collect()
+}
+
+#[tokio::test]
+async fn large_publishes_take_turns_at_a_saturated_log_and_small_ones_overtake_them() {
+    let mut bench = Bench::without_network(1).await;
+    let (mut camera, mut phone) = (bench.client(A, "camera", 0).await, bench.client(A, "phone", 0).await);
+    let mut switch = bench.client(A, "switch", 0).await;
+    bench.saturate(A);
+    camera.retain("camera", &picture("first"), Q1);
+    phone.retain("phone", &picture("photo"), Q1);
+    phone.retain("phone", "caption", Q1);
+    switch.retain("lamp", "on", Q1);
+    assert_eq!(waiting_names(&bench), ["first", "on"]);
+
+    let index = bench.commit(A);
+    bench.apply(A, index);
+    eventually(|| bench.waiting(A).len() == 2).await;
+    assert_eq!(waiting_names(&bench), ["photo", "caption"]);
+    bench.settle().await;
+    assert_eq!((camera.take().len(), phone.take().len(), switch.take().len()), (1, 2, 1));
+}
+
+#[tokio::test]
+async fn owners_share_the_log_by_bytes_and_not_by_commands() {
+    let mut bench = Bench::without_network(1).await;
+    let (mut camera, mut sensor) = (bench.client(A, "camera", 0).await, bench.client(A, "sensor", 0).await);
+    bench.saturate(A);
+    (0..2).for_each(|_| _ = camera.retain("camera", &picture("picture"), Q1));
+    let reading = format!("reading {}", "x".repeat(BYTES_MIN / 10));
+    (0..3).for_each(|_| _ = sensor.retain("sensor", &reading, Q1));
+
+    let index = bench.commit(A);
+    bench.apply(A, index);
+    eventually(|| bench.waiting(A).len() == 4).await;
+    assert_eq!(waiting_names(&bench), ["reading", "reading", "reading", "picture"]);
+}
+
+#[tokio::test]
+async fn many_small_publishes_cannot_fill_the_proposers_queue() {
+    const CLIENTS: usize = 200;
+    const EACH: usize = 60;
+    let mut bench = Bench::without_network(1).await;
+    let mut clients = Vec::new();
+    for n in 0..CLIENTS {
+        clients.push(bench.client(A, &n.to_string(), 0).await);
+    }
+    bench.saturate(A);
+    for client in &mut clients {
+        (0..EACH).for_each(|n| _ = client.retain("t", &n.to_string(), Q1));
+    }
+    assert!(bench.waiting(A).len() < QUEUE_COMMANDS / 10, "{}", bench.waiting(A).len());
+
+    while bench.commands().filter_map(Command::published).count() < CLIENTS * EACH {
+        eventually(|| !bench.waiting(A).is_empty()).await;
+        let index = bench.commit(A);
+        bench.apply(A, index);
+    }
+    let of_last =
+        bench.commands().filter_map(Command::published).filter(|message| &*message.publisher == "199");
+    let payloads: Vec<_> = of_last.map(|message| String::from_utf8_lossy(&message.payload)).collect();
+    assert_eq!(payloads, (0..EACH).map(|n| n.to_string()).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_publish_that_waits_for_its_turn_survives_its_connection() {
+    let mut bench = Bench::without_network(1).await;
+    let (mut first, mut second) = (bench.client(A, "first", 0).await, bench.client(A, "second", 0).await);
+    bench.saturate(A);
+    first.retain("first", &picture("first"), Q1);
+    second.retain("second", &picture("second"), Q0);
+    assert_eq!(waiting_names(&bench), ["first"]);
+    second.lose();
+    assert_eq!(waiting_names(&bench), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn a_retained_message_that_waits_for_its_turn_does_not_follow_a_takeover() {
+    let mut bench = Bench::without_network(2).await;
+    let (mut other, mut old) = (bench.client(A, "other", 0).await, bench.client(A, "device", 0).await);
+    bench.saturate(A);
+    other.retain("other", &picture("other"), Q1);
+    old.retain("status", &picture("old"), Q0);
+    let _new = bench.dial(B, &Connect { client_id: "device", ..Connect::new(Version::V5) });
+    let index = bench.commit(B);
+    bench.apply(A, index);
+    assert!(old.is_closed());
+    bench.settle().await;
+    assert!(bench.broker(A).state().retained().get("status").is_none());
 }
 
 #[tokio::test]

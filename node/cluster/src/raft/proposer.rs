@@ -156,11 +156,6 @@ impl Proposer {
         self.0.queue.lock().max_bytes = bytes;
     }
 
-    /// Fill level of the queue. From 1 on, everything that can be refused is refused.
-    pub fn congestion(&self) -> f64 {
-        self.0.queue.lock().congestion()
-    }
-
     /// Sends packs until the task is aborted.
     pub(super) async fn run(self, raft: Consensus, channels: Channels, mut route: watch::Receiver<Route>) {
         let mut sender = Sender {
@@ -310,6 +305,10 @@ impl Propose for Proposer {
 
     fn is_congested(&self) -> bool {
         self.0.queue.lock().is_congested()
+    }
+
+    fn congestion(&self) -> f64 {
+        self.0.queue.lock().congestion()
     }
 
     fn is_saturated(&self) -> bool {

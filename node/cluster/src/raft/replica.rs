@@ -166,6 +166,9 @@ pub trait Propose: Send + Sync + 'static {
     /// The proposal queue is full: publishes should be refused or slowed down.
     fn is_congested(&self) -> bool;
 
+    /// The fill level of the proposal queue. From 1 on, everything that can be refused is refused.
+    fn congestion(&self) -> f64;
+
     /// The link to the log is busy. Bulk publishers should pause, or other commands queue behind theirs.
     fn is_saturated(&self) -> bool;
 }

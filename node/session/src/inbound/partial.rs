@@ -26,6 +26,15 @@ pub(super) struct Partial {
 }
 
 impl Partial {
+    /// Call this once its first packet is processed, which may have left the message waiting in the publisher's order.
+    pub fn pass_overdraft(&mut self, conn: &Conn) {
+        if let Some(charge) = self.charge.as_mut().filter(|charge| charge.reservation.has_overdraft())
+            && let Some(order) = conn.publish_order().lock().as_mut()
+        {
+            order.inherit_overdraft(&mut charge.reservation);
+        }
+    }
+
     /// Removes the packets that were processed.
     pub fn consume(&mut self, len: usize) {
         self.bytes.drain(..len);

@@ -1,0 +1,293 @@
+//! Shares the log between owners, by limiting the work that this node has in flight to it.
+//!
+//! The proposer's queue is FIFO, so every command waits for the expensive ones ahead of it: large messages, and small
+//! commands with a large fan-out. An expensive command therefore needs a permit. Without one it waits in a fair
+//! queue of owners. Cheap commands need none and overtake it, unless there are so many that the queue grows.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use accounting::Owner;
+use parking_lot::Mutex;
+use session::Conn;
+use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX};
+use state::{Claim, Command, Incarnation, Release, WillFate};
+
+use crate::node::LocalNode;
+use crate::node::clients::owner_of;
+use crate::subscribe::index::IndexLock;
+
+/// A command with a smaller fan-out needs no permit: a full pack of them stays below [`FAN_OUT_MAX`].
+const FAN_OUT_EXEMPT: usize = 64;
+/// A smaller message needs no permit while the proposer's queue is short.
+const BYTES_EXEMPT: usize = 16 << 10;
+/// The fill level of that queue from which every message needs one. Overload protection starts at a quarter.
+const CONGESTION_EXEMPT: f64 = 1.0 / 16.0;
+/// The bytes that may always be in flight. More may follow until the link to the log is saturated.
+pub(crate) const BYTES_MIN: usize = 256 << 10;
+/// What a command costs besides its message, in bytes.
+const COMMAND_BYTES: usize = 256;
+/// What one delivery weighs in the fair queue, in bytes.
+const DELIVERY_BYTES: usize = 32;
+/// The messages of operators and flows that may wait. Those of clients are charged to their connections.
+const WAITING_BYTES_MAX: usize = 16 << 20;
+/// Waiters that one task resumes.
+const TURNS_PER_TASK: usize = 256;
+
+/// What a command takes of the window. A part that is exempt is 0.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Cost {
+    fan_out: usize,
+    bytes: usize,
+}
+
+impl Cost {
+    #[inline]
+    pub(crate) fn of_fan_out(fan_out: usize) -> Self {
+        Self { fan_out: if fan_out < FAN_OUT_EXEMPT { 0 } else { fan_out }, bytes: 0 }
+    }
+
+    #[inline]
+    pub(crate) fn is_exempt(self) -> bool {
+        self.fan_out == 0 && self.bytes == 0
+    }
+}
+
+/// While anything waits, either a permit is outstanding or a task is resuming waiters.
+pub(crate) struct Pacer {
+    node: Arc<LocalNode>,
+    index: Arc<IndexLock>,
+    /// Taken before the proposer's lock.
+    window: Mutex<Window>,
+}
+
+struct Waiter {
+    /// The ID of a connection that holds publishes.
+    publisher: Option<u64>,
+    cost: Cost,
+    resume: Box<dyn FnOnce() + Send>,
+}
+
+impl Waiter {
+    /// The bytes that the waiter itself holds.
+    fn held_bytes(&self) -> usize {
+        if self.publisher.is_some() { 0 } else { self.cost.bytes }
+    }
+}
+
+/// Waiters are served by self-clocked fair queuing: owners get equal shares of the cost, not equal numbers of commands.
+#[derive(Default)]
+struct Window {
+    in_flight: Cost,
+    /// By virtual finish time, then by arrival.
+    waiting: BTreeMap<(u64, u64), (Owner, Waiter)>,
+    /// The key of each owner's last waiter.
+    last: HashMap<Owner, (u64, u64)>,
+    /// The finish time of the waiter that was resumed last.
+    virtual_time: u64,
+    arrivals: u64,
+    waiting_bytes: usize,
+    /// The IDs of the publishers in `waiting`.
+    publishers: HashSet<u64>,
+    is_resuming: bool,
+    /// The owner whose waiter is being resumed, and may not have proposed its command yet.
+    current: Option<Owner>,
+}
+
+impl Window {
+    fn is_waiting(&self, owner: &Owner) -> bool {
+        let owner = &*owner.outermost();
+        self.current.as_ref() == Some(owner) || self.last.contains_key(owner)
+    }
+
+    fn enqueue(&mut self, owner: &Owner, waiter: Waiter) {
+        let owner = owner.outermost().into_owned();
+        let start = self.last.get(&owner).map_or(self.virtual_time, |(finish, _)| *finish);
+        let key = (start + (waiter.cost.bytes + waiter.cost.fan_out * DELIVERY_BYTES) as u64, self.arrivals);
+        self.arrivals += 1;
+        self.waiting_bytes += waiter.held_bytes();
+        self.last.insert(owner.clone(), key);
+        self.waiting.insert(key, (owner, waiter));
+    }
+
+    /// The waiter whose turn it is. `None` ends the resumption.
+    fn next_turn(&mut self, has_room: bool) -> Option<Waiter> {
+        let next = if has_room { self.waiting.pop_first() } else { None };
+        (self.current, self.is_resuming) = (None, next.is_some());
+        let (key, (owner, waiter)) = next?;
+        if self.last.get(&owner) == Some(&key) {
+            self.last.remove(&owner);
+        }
+        if let Some(id) = waiter.publisher {
+            self.publishers.remove(&id);
+        }
+        self.waiting_bytes -= waiter.held_bytes();
+        (self.virtual_time, self.current) = (key.0, Some(owner));
+        Some(waiter)
+    }
+}
+
+/// A share of the window. Drop it when the command is applied, refused or abandoned.
+pub(crate) struct Permit(Option<(Arc<Pacer>, Cost)>);
+
+impl Permit {
+    pub(crate) const EXEMPT: Self = Self(None);
+}
+
+impl Drop for Permit {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((pacer, cost)) = self.0.take() {
+            pacer.return_permit(cost);
+        }
+    }
+}
+
+impl Pacer {
+    pub(crate) fn new(node: &Arc<LocalNode>, index: &Arc<IndexLock>) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), index: index.clone(), window: Mutex::default() })
+    }
+
+    /// The cost of a logged publish of this size.
+    #[inline]
+    pub(crate) fn cost_of_publish(&self, fan_out: usize, bytes: usize) -> Cost {
+        let is_exempt = bytes < BYTES_EXEMPT && self.node.log.congestion() < CONGESTION_EXEMPT;
+        Cost { bytes: if is_exempt { 0 } else { bytes + COMMAND_BYTES }, ..Cost::of_fan_out(fan_out) }
+    }
+
+    /// The owner and the cost of a login, if it needs a permit.
+    pub(crate) fn cost_of_log_in(&self, claim: &Claim) -> Option<(Owner, Cost)> {
+        let fan_out = self.node.state().log_in_fan_out(claim, |topic| self.index.read().fan_out(topic));
+        let will_bytes = claim.will.as_ref().map_or(0, |will| will.message.size_bytes());
+        let bytes = if will_bytes < BYTES_EXEMPT { 0 } else { will_bytes };
+        let cost = Cost { bytes, ..Cost::of_fan_out(fan_out) };
+        (!cost.is_exempt()).then(|| (Owner::of_client(claim.user(), &claim.client), cost))
+    }
+
+    /// The owner and the cost of a release, if it needs a permit.
+    pub(crate) fn cost_of_release(&self, release: &Release) -> Option<(Owner, Cost)> {
+        let Release { client, will, expiry_s, .. } = release;
+        let state = self.node.state();
+        let cost = Cost::of_fan_out(state.release_fan_out(client, |topic| self.index.read().fan_out(topic)));
+        // A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded
+        // will [MQTT-3.14.4-3] nor lose a new expiry interval.
+        let sessions = state.sessions();
+        let is_urgent = || {
+            (*will == WillFate::Discard && sessions.has_will(client))
+                || expiry_s.is_some_and(|new| sessions.client(client).is_some_and(|old| old.expiry_s != new))
+        };
+        if cost.is_exempt() || is_urgent() {
+            return None;
+        }
+        let user = sessions.user(client).map(Arc::<str>::from);
+        Some((Owner::of_client(user.as_ref(), client), cost))
+    }
+
+    /// Calls `propose` when the release may go to the log.
+    pub(crate) fn pace_release(
+        self: &Arc<Self>,
+        release: Release,
+        propose: impl FnOnce(Release, Permit) + Send + 'static,
+    ) {
+        match self.cost_of_release(&release) {
+            Some((owner, cost)) => self.pace(owner, cost, move |permit| propose(release, permit)),
+            None => propose(release, Permit::EXEMPT),
+        }
+    }
+
+    /// Proposes the next step of a session's retained replays, in its owner's turn.
+    pub(crate) fn pace_replay(self: &Arc<Self>, client: Arc<str>, incarnation: Incarnation) {
+        let user = self.node.state().sessions().user(&client).map(Arc::<str>::from);
+        let (owner, node) = (Owner::of_client(user.as_ref(), &client), self.node.clone());
+        self.pace(owner, Cost::of_fan_out(REPLAY_VISITS_MAX), move |permit| {
+            node.log.propose(Command::Replay { client, incarnation }, Box::new(move |_| drop(permit)));
+        });
+    }
+
+    /// Whether a message without a connection must be refused, because too many wait already.
+    pub(crate) fn is_overrun_by(&self, owner: &Owner) -> bool {
+        let window = self.window.lock();
+        window.waiting_bytes >= WAITING_BYTES_MAX && window.is_waiting(owner)
+    }
+
+    /// Calls `propose` now, or in the owner's turn. The calls of one owner keep their order, whatever their cost.
+    pub(crate) fn pace(
+        self: &Arc<Self>,
+        owner: Owner,
+        cost: Cost,
+        propose: impl FnOnce(Permit) + Send + 'static,
+    ) {
+        let mut window = self.window.lock();
+        if !window.is_waiting(&owner) && (cost.is_exempt() || self.is_open(&window)) {
+            let permit = self.grant(&mut window, cost);
+            drop(window);
+            return propose(permit);
+        }
+        let this = self.clone();
+        let resume = Box::new(move || {
+            let permit = this.grant(&mut this.window.lock(), cost);
+            propose(permit);
+        });
+        window.enqueue(&owner, Waiter { publisher: None, cost, resume });
+    }
+
+    /// A permit for a client's publish. `None`: the caller must hold the publish, and `resume` is called in its owner's
+    /// turn. It then asks again, with `has_turn`.
+    pub(crate) fn permit(
+        self: &Arc<Self>,
+        conn: &Conn,
+        cost: Cost,
+        has_turn: bool,
+        resume: impl FnOnce() + Send + 'static,
+    ) -> Option<Permit> {
+        let mut window = self.window.lock();
+        if has_turn || self.is_open(&window) {
+            return Some(self.grant(&mut window, cost));
+        }
+        if window.publishers.insert(conn.id()) {
+            let waiter = Waiter { publisher: Some(conn.id()), cost, resume: Box::new(resume) };
+            window.enqueue(&owner_of(conn), waiter);
+        }
+        None
+    }
+
+    fn has_room(&self, window: &Window) -> bool {
+        let Cost { fan_out, bytes } = window.in_flight;
+        fan_out < FAN_OUT_MAX && (bytes < BYTES_MIN || !self.node.log.is_saturated())
+    }
+
+    fn is_open(&self, window: &Window) -> bool {
+        window.waiting.is_empty() && self.has_room(window)
+    }
+
+    fn grant(self: &Arc<Self>, window: &mut Window, cost: Cost) -> Permit {
+        window.in_flight.fan_out += cost.fan_out;
+        window.in_flight.bytes += cost.bytes;
+        Permit(Some((self.clone(), cost)))
+    }
+
+    fn return_permit(self: Arc<Self>, cost: Cost) {
+        let mut window = self.window.lock();
+        window.in_flight.fan_out -= cost.fan_out;
+        window.in_flight.bytes -= cost.bytes;
+        if !window.waiting.is_empty() && !window.is_resuming && self.has_room(&window) {
+            window.is_resuming = true;
+            drop(window);
+            // In a task, because the caller may hold the lock of a publisher's order.
+            self.spawn_turns();
+        }
+    }
+
+    fn spawn_turns(self: Arc<Self>) {
+        self.node.clone().spawn(move || {
+            for _ in 0..TURNS_PER_TASK {
+                let mut window = self.window.lock();
+                let has_room = self.has_room(&window);
+                let Some(waiter) = window.next_turn(has_room) else { return };
+                drop(window);
+                (waiter.resume)();
+            }
+            self.spawn_turns();
+        });
+    }
+}
