@@ -10,6 +10,7 @@ use util::env;
 
 use crate::node::LocalNode;
 use crate::publish::delayed::DelayedMessages;
+use crate::subscribe::index::IndexLock;
 
 /// The cluster's clock advances in steps of this.
 pub const TICK_MS: u64 = 250;
@@ -22,6 +23,7 @@ pub const SWEEP_MAX: usize = 512;
 pub(crate) struct LeaderDuties {
     pub node: Arc<LocalNode>,
     pub delayed: Arc<DelayedMessages>,
+    pub index: Arc<IndexLock>,
 }
 
 impl LeaderDuties {
@@ -106,7 +108,8 @@ impl LeaderDuties {
             let state = self.node.state();
             // What began between two ticks was counted from the earlier one, and must not expire early
             // because of that.
-            state.due(state.cluster().session_clock_ms().saturating_sub(TICK_MS), cursor, SWEEP_MAX)
+            let until_ms = state.cluster().session_clock_ms().saturating_sub(TICK_MS);
+            state.due_with(until_ms, cursor, SWEEP_MAX, |topic| self.index.read().fan_out(topic))
         };
         if due.is_empty() {
             // The sender is dropped, so the receiver completes and the search continues at once.

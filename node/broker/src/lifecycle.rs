@@ -69,7 +69,8 @@ impl Broker {
     ) {
         let node = &self.node;
         spawn_until(stop, node.clone().raise_feature_level(members_if_leader.clone()));
-        let leader = LeaderDuties { node: node.clone(), delayed: self.delayed.clone() };
+        let leader =
+            LeaderDuties { node: node.clone(), delayed: self.delayed.clone(), index: self.index.clone() };
         spawn_when_serving(node, stop, leader.run(members_if_leader));
         spawn_when_serving(node, stop, self.clone().maintain());
         spawn_when_serving(node, stop, EarlyWorkers(self.subscriptions.clone()).run());

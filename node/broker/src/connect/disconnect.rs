@@ -96,7 +96,16 @@ impl DisconnectHandler {
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
-            self.node.log.propose_deferred(log_off(&self.node, release, gone(why)));
+            let (paced, command) =
+                (self.pacer.cost_of_release(&release), log_off(&self.node, release, gone(why)));
+            if let Some((owner, cost)) = paced {
+                let node = self.node.clone();
+                self.pacer.pace(owner, cost, move |permit| {
+                    node.log.propose(command, Box::new(move |_| drop(permit)))
+                });
+            } else {
+                self.node.log.propose_deferred(command);
+            }
             return conn.disconnect_recorded();
         }
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.

@@ -248,7 +248,7 @@ impl Bench {
 
     pub fn leader_duties(&self, id: NodeId) -> LeaderDuties {
         let Broker { node, delayed, .. } = &**self.broker(id);
-        LeaderDuties { node: node.clone(), delayed: delayed.clone() }
+        LeaderDuties { node: node.clone(), delayed: delayed.clone(), index: self.broker(id).index.clone() }
     }
 
     /// The proxy in front of the node.

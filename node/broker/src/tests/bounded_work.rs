@@ -158,6 +158,29 @@ async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
     assert_eq!(bench.broker(A).state().seen().wills_published, 1);
 }
 
+#[tokio::test]
+async fn connects_and_disconnects_that_many_watch_are_paced() {
+    let mut bench = Bench::without_network(1).await;
+    let mut watchers = Vec::new();
+    for n in 0..FAN_OUT_MAX / CROWD_WINDOW {
+        watchers.push(bench.client(A, &format!("watcher-{n}"), 0).await);
+    }
+    let mut leavers = Vec::new();
+    for n in 0..2 * CROWD_WINDOW {
+        leavers.push(bench.client(A, &n.to_string(), 0).await);
+    }
+    watchers.iter_mut().for_each(|watcher| _ = watcher.subscribe("$presence/clients/+", Q0));
+    bench.settle().await;
+    watchers[0].take();
+
+    leavers.iter_mut().for_each(Client::lose);
+    let mut newcomer = bench.dial(A, &Connect { client_id: "newcomer", ..Connect::new(Version::V5) });
+    assert_eq!(bench.waiting(A).len(), CROWD_WINDOW);
+    bench.settle().await;
+    assert_eq!(newcomer.take(), ["CONNACK 00"]);
+    assert_eq!(watchers[0].take().len(), leavers.len() + 1);
+}
+
 /// A payload that fills the window of a saturated log.
 fn picture(name: &str) -> String {
     format!("{name} {}", "x".repeat(BYTES_MIN))

@@ -158,8 +158,24 @@ impl State {
     /// nothing is due cover everything. The list of clients ends with the one that reaches
     /// [`FAN_OUT_MAX`](crate::limits::FAN_OUT_MAX).
     pub fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
+        self.due_with(until_ms, cursor, max, |_| 0)
+    }
+
+    /// As [`Self::due`]. `clean_fan_out` counts the clean subscribers of a topic.
+    pub fn due_with(
+        &self,
+        until_ms: u64,
+        cursor: &mut SweepCursor,
+        max: usize,
+        clean_fan_out: impl Fn(&str) -> usize,
+    ) -> Due {
         let Self { cluster, routing, sessions, queues, .. } = self;
-        SweepView { cluster, routing, sessions, feeds: &queues.feeds }.due(until_ms, cursor, max)
+        SweepView { cluster, routing, sessions, feeds: &queues.feeds }.due(
+            until_ms,
+            cursor,
+            max,
+            clean_fan_out,
+        )
     }
 
     /// The places of persistent sessions in streams.

@@ -89,6 +89,11 @@ impl Presence<'_> {
         }
     }
 
+    /// The topics of the events of a client and of its user.
+    pub(crate) fn topics(&self, client: &str, user: Option<&str>) -> impl Iterator<Item = String> {
+        std::iter::once(self.topic(CLIENTS, client)).chain(user.map(|user| self.topic(USERS, user)))
+    }
+
     /// The reverse of [`Self::topic`].
     fn name_in(&self, kind: &str, topic: &str) -> Option<String> {
         let rest = topic.strip_prefix(PRESENCE)?;

@@ -4,14 +4,32 @@
 use super::routing::RoutingView;
 use crate::Claim;
 use crate::sessions::Claimed;
+use crate::sessions::logins::user_of;
+use crate::sessions::presence::Presence;
 
 impl RoutingView<'_> {
     pub(crate) fn release_fan_out(self, client: &str, clean_fan_out: impl Fn(&str) -> usize) -> usize {
-        self.sessions.get(client).map_or(0, |claimed| self.claim_fan_out(claimed, &clean_fan_out))
+        let Some(claimed) = self.sessions.get(client) else { return 0 };
+        let user = user_of(self.sessions.logins().all(), client);
+        let of_presence = claimed.owner().map_or(0, |_| self.presence_fan_out(client, user, &clean_fan_out));
+        self.claim_fan_out(claimed, &clean_fan_out) + of_presence
     }
 
     pub(crate) fn log_in_fan_out(self, claim: &Claim, clean_fan_out: impl Fn(&str) -> usize) -> usize {
-        self.sessions.displaced(claim).map(|claimed| self.claim_fan_out(claimed, &clean_fan_out)).sum()
+        let displaced =
+            self.sessions.displaced(claim).map(|claimed| self.claim_fan_out(claimed, &clean_fan_out));
+        let user = claim.user().map(AsRef::as_ref);
+        displaced.sum::<usize>() + self.presence_fan_out(&claim.client, user, &clean_fan_out)
+    }
+
+    fn presence_fan_out(
+        self,
+        client: &str,
+        user: Option<&str>,
+        clean_fan_out: &dyn Fn(&str) -> usize,
+    ) -> usize {
+        let presence = Presence { cluster: self.cluster, routing: self.routing, sessions: self.sessions };
+        presence.topics(client, user).map(|topic| self.fan_out(&topic) + clean_fan_out(&topic)).sum()
     }
 
     /// Each subscription opens or closes a cursor, and the will may be published.

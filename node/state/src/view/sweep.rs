@@ -42,7 +42,13 @@ pub(crate) struct SweepView<'a> {
 }
 
 impl SweepView<'_> {
-    pub(crate) fn due(&self, until_ms: u64, cursor: &mut SweepCursor, max: usize) -> Due {
+    pub(crate) fn due(
+        &self,
+        until_ms: u64,
+        cursor: &mut SweepCursor,
+        max: usize,
+        clean_fan_out: impl Fn(&str) -> usize,
+    ) -> Due {
         let mut due = Due::default();
         due.clients.extend(self.sessions.due(until_ms).take(max).cloned());
         due.more = due.clients.len() == max;
@@ -57,7 +63,7 @@ impl SweepView<'_> {
         let view = RoutingView { cluster, routing, sessions, feeds };
         let mut fan_out = 0;
         let last = due.clients.iter().position(|client| {
-            fan_out += view.release_fan_out(client, |_| 0);
+            fan_out += view.release_fan_out(client, &clean_fan_out);
             fan_out >= FAN_OUT_MAX
         });
         if let Some(last) = last {
