@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use state::{At, Command, LogIndex, Outcome, Pack, PackError};
 use tokio::sync::watch;
 use tracing::warn;
+use util::env;
 
 use super::codec::{LogId, SnapshotMeta, StoredMembership};
 use super::growth::LogGrowth;
@@ -31,6 +32,8 @@ const TURN_COMMANDS: usize = 1024;
 const WRITE_RETRY: Duration = Duration::from_secs(2);
 /// Bytes of packs applied before the task yields to others.
 const TURN_BYTES: usize = 256 << 10;
+/// The task also yields after this long: neither count says what a command costs.
+const TURN_TIME: Duration = Duration::from_millis(10);
 
 /// The replicated state and its snapshots.
 pub struct Machine {
@@ -161,6 +164,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let (mut commands, mut bytes, mut reread) = (0, 0, VecDeque::new());
+        let mut turn_end = env::now() + TURN_TIME;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             match entry.payload {
@@ -185,10 +189,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
             if let Some(responder) = responder {
                 responder.send(());
             }
-            if commands >= TURN_COMMANDS || bytes >= TURN_BYTES {
+            if commands >= TURN_COMMANDS || bytes >= TURN_BYTES || env::now() >= turn_end {
                 (commands, bytes) = (0, 0);
                 self.replica.flush();
                 tokio::task::yield_now().await;
+                turn_end = env::now() + TURN_TIME;
             }
         }
         self.replica.flush();
