@@ -27,6 +27,8 @@ pub(crate) struct Context {
     pub sharing: Sharing,
     /// Seeded by `index` and `position`.
     pub random: SeededRandom,
+    /// The retained topics that the commands of this pack have visited.
+    pub replay_visits: usize,
     pub effects: Vec<Effect>,
 }
 

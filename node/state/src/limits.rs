@@ -215,6 +215,9 @@ pub const RETAINED_EXPIRED_PER_TICK: usize = 1024;
 /// Most retained topics that one step of a client's replays, or of a listing, visits: it holds the lock of
 /// the state.
 pub const REPLAY_VISITS_MAX: usize = 1024;
+/// Once the commands of a pack have visited this many, each further one gets the minimum.
+pub const PACK_REPLAY_VISITS_MAX: usize = 8 * REPLAY_VISITS_MAX;
+pub const REPLAY_VISITS_MIN: usize = 8;
 
 /// Client ids or filters that one step of a listing visits. It ends with the shard in which this is reached.
 pub const LISTING_VISITS_MAX: usize = 8_192;

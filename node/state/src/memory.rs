@@ -18,6 +18,9 @@ const PERSISTENT_SUBSCRIPTION_BYTES: usize = 256;
 const CLEAN_SUBSCRIPTION_BYTES: usize = 224;
 /// A shared subscription with one member, and its empty queue.
 const GROUP_BYTES: usize = 640;
+/// The levels of a retained topic that are indexed after the first, and what each takes.
+pub(crate) const INDEXED_LEVELS_MAX: usize = 8;
+const INDEXED_LEVEL_BYTES: usize = 48;
 
 /// The memory of the state, in bytes. Queued messages are counted by [`QueueMemory`](crate::QueueMemory).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +70,8 @@ fn group_cost(filter: &str) -> usize {
 /// What a retained or delayed message takes, with its entries in the indexes.
 pub fn stored_message_cost(message: &Publication<'_>) -> usize {
     const INDEX_BYTES: usize = 160;
-    message_bytes(message) + heap::arc(message.topic.len()) + INDEX_BYTES
+    let levels = message.topic.bytes().filter(|byte| *byte == b'/').count().min(INDEXED_LEVELS_MAX);
+    message_bytes(message) + heap::arc(message.topic.len()) + INDEX_BYTES + levels * INDEXED_LEVEL_BYTES
 }
 
 /// An `Arc<Message>`.

@@ -9,8 +9,9 @@ use super::backlog::BacklogHandler;
 use super::shared::Dispatcher;
 use crate::backlog::cursors::Cursors;
 use crate::context::Context;
-use crate::limits::REPLAY_VISITS_MAX;
+use crate::limits::{PACK_REPLAY_VISITS_MAX, REPLAY_VISITS_MAX, REPLAY_VISITS_MIN};
 use crate::queues::{QueueContext, Queues};
+use crate::retained::Search;
 use crate::retained::replay::Scope;
 use crate::routing::Routing;
 use crate::sessions::Sessions;
@@ -105,7 +106,7 @@ impl SubscriptionHandler<'_> {
         if let Some((_, refusal)) = quota.filter(|_| over_quota > 0) {
             refusal.report(over_quota, &mut self.cx.effects);
         }
-        let (mut visits, mut replaced) = (REPLAY_VISITS_MAX, Vec::new());
+        let (mut visits, mut replaced) = (self.replay_visits(), Vec::new());
         for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
             if let Some(session) = self.sessions.session(client)
                 && let Some((filter, _)) = session.subs.get_key_value(&subscription.filter)
@@ -235,8 +236,21 @@ impl SubscriptionHandler<'_> {
             && let Some(session) = sessions.session_mut(client)
         {
             let qcx = QueueContext::new(cluster, queues, cx);
-            session.queue_retained(&routing.retained, client, queues, &qcx, visits);
+            let search = if cluster.bounds_retained_scans() { Search::Indexed } else { Search::Sorted };
+            let before = *visits;
+            session.queue_retained(&routing.retained, client, queues, &qcx, search, visits);
+            cx.replay_visits += before - *visits;
         }
+    }
+
+    /// The retained topics that a command may visit, unless it is a `Command::Replay`, which its proposer paces.
+    fn replay_visits(&self) -> usize {
+        if !self.cluster.bounds_retained_scans() {
+            return REPLAY_VISITS_MAX;
+        }
+        PACK_REPLAY_VISITS_MAX
+            .saturating_sub(self.cx.replay_visits)
+            .clamp(REPLAY_VISITS_MIN, REPLAY_VISITS_MAX)
     }
 
     /// If the queue still has room for retained messages, asks the owner for a command that queues more.
@@ -262,13 +276,16 @@ impl SubscriptionHandler<'_> {
     pub(crate) fn replay_next(&mut self, client: &str, incarnation: Incarnation) -> Outcome {
         let Some(session) = self.sessions.current_mut(client, incarnation) else { return Outcome::Stale };
         session.set_replay_asked(false);
-        self.refill(client);
+        self.refill_within(client, REPLAY_VISITS_MAX);
         Outcome::Ok
     }
 
     /// Called when the session's queue may have room again.
     pub(crate) fn refill(&mut self, client: &str) {
-        let mut visits = REPLAY_VISITS_MAX;
+        self.refill_within(client, self.replay_visits());
+    }
+
+    fn refill_within(&mut self, client: &str, mut visits: usize) {
         self.queue_retained(client, &mut visits);
         self.sessions.wake(client, self.cluster, self.queues, self.cx);
         self.ask_for_replay(client);

@@ -233,4 +233,10 @@ impl Cluster {
     pub(crate) fn has_service_clock(&self) -> bool {
         self.feature_level >= V0_3
     }
+
+    /// Retained replays use the level index, and the commands of a pack share one budget of visits.
+    #[inline]
+    pub(crate) fn bounds_retained_scans(&self) -> bool {
+        self.feature_level >= V0_3
+    }
 }

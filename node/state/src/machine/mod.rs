@@ -116,6 +116,7 @@ impl State {
             sharing: self.cluster.nodes.sharing(pack.origin),
             effects: std::mem::take(effects),
             position: 0,
+            replay_visits: 0,
             random: SeededRandom::default(),
         };
         let mut outcomes = Vec::with_capacity(pack.commands.len());

@@ -1,5 +1,6 @@
 //! The retained messages.
 
+mod levels;
 mod owners;
 pub(crate) mod replay;
 
@@ -12,6 +13,7 @@ use mqtt::topic::has_wildcard;
 use mqtt::{Message, Publication, QoS};
 use util::heap;
 
+use self::levels::LevelIndex;
 use self::owners::RetainedOwners;
 use self::replay::Revision;
 use crate::cow::CowMap;
@@ -43,6 +45,7 @@ pub(crate) struct Kept {
 pub(crate) struct Retained {
     messages: CowMap<Kept>,
     pub(crate) topics: BTreeSet<Arc<str>>,
+    levels: LevelIndex,
     /// Of the message set last.
     revision: Revision,
     /// Messages that were published at QoS 0.
@@ -178,6 +181,7 @@ impl Retained {
             None => {
                 let topic: Arc<str> = message.topic.as_ref().into();
                 self.topics.insert(Arc::clone(&topic));
+                self.levels.insert(&topic);
                 topic
             }
         };
@@ -214,6 +218,7 @@ impl Retained {
         let Some((topic, _)) = self.messages.get_key_value(topic) else { return };
         let topic = Arc::clone(topic);
         self.topics.remove(&topic);
+        self.levels.remove(&topic);
         if let Some(old) = self.messages.remove(&topic) {
             self.forget(&topic, &old);
         }
@@ -238,6 +243,7 @@ impl Retained {
     pub(crate) fn heap_bytes(&self) -> usize {
         self.messages.heap_bytes()
             + heap::btree::<Arc<str>>(self.topics.len())
+            + self.levels.heap_bytes()
             + heap::btree::<(u64, Arc<str>)>(self.expiries.len())
             + self.message_bytes
             + self.owners.heap_bytes()
@@ -278,6 +284,7 @@ impl Retained {
         &self,
         filter: &str,
         from: &str,
+        search: Search,
         visits: &mut usize,
         mut f: impl FnMut(&str) -> bool,
     ) -> WalkEnd {
@@ -292,6 +299,7 @@ impl Retained {
             return if f(filter) { WalkEnd::End } else { WalkEnd::Stopped(filter.into()) };
         }
         let levels: Vec<&str> = filter.split('/').collect();
+        let keys = if search == Search::Indexed { LevelIndex::keys_of(filter) } else { Vec::new() };
         let mut from = Bound::Included(from);
         let mut seek;
         'seek: loop {
@@ -300,24 +308,30 @@ impl Retained {
                     return WalkEnd::Paused((&**topic).into());
                 }
                 *visits -= 1;
-                match compare(&levels, topic) {
-                    Step::Match => {
-                        if !f(topic) {
-                            return WalkEnd::Stopped((&**topic).into());
-                        }
-                    }
-                    Step::Next => {}
-                    Step::Seek(to) => {
-                        seek = to;
-                        from = Bound::Included(&*seek);
-                        continue 'seek;
-                    }
+                let to = match compare(&levels, topic) {
+                    Step::Match if f(topic) => continue,
+                    Step::Match => return WalkEnd::Stopped((&**topic).into()),
+                    Step::Next if keys.is_empty() => continue,
+                    Step::Next => format!("{topic}\0"),
+                    Step::Seek(to) => to,
                     Step::End => return WalkEnd::End,
-                }
+                };
+                let Some(next) = self.levels.skip(&keys, &to) else { return WalkEnd::End };
+                seek = next;
+                from = Bound::Included(&*seek);
+                continue 'seek;
             }
             return WalkEnd::End;
         }
     }
+}
+
+/// How a walk finds the topics of a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Search {
+    Indexed,
+    /// Without the level index, as `apply` does before [`Cluster::bounds_retained_scans`].
+    Sorted,
 }
 
 /// Why a walk over the topics ended.
@@ -410,13 +424,37 @@ mod tests {
     }
 
     fn found(retained: &Retained, filter: &str, clock_ms: u64) -> Vec<String> {
-        let mut topics = Vec::new();
-        let walked = retained.walk(filter, "", &mut usize::MAX.clone(), |topic| {
-            topics.extend(retained.get(topic, clock_ms).map(|m| m.topic.to_string()));
-            true
+        let [indexed, sorted] = [Search::Indexed, Search::Sorted].map(|search| {
+            let mut topics = Vec::new();
+            let walked = retained.walk(filter, "", search, &mut usize::MAX.clone(), |topic| {
+                topics.extend(retained.get(topic, clock_ms).map(|m| m.topic.to_string()));
+                true
+            });
+            assert_eq!(walked, WalkEnd::End);
+            topics
         });
-        assert_eq!(walked, WalkEnd::End);
-        topics
+        assert_eq!(indexed, sorted);
+        indexed
+    }
+
+    #[test]
+    fn a_filter_costs_what_its_rarest_level_matches() {
+        let mut retained = Retained::default();
+        for site in 0..1_000 {
+            retained.set(&message(&format!("site/{site}/status"), "x", 0), None);
+            retained.set(&message(&format!("site/{site}/cmd/{site}"), "x", 0), None);
+        }
+        retained.set(&message("site/8/cmd/8", "", 0), None);
+        for (filter, expected) in
+            [("site/+/cmd/7", 1), ("+/+/+/7/#", 1), ("site/+/cmd/8", 0), ("site/+/other", 0)]
+        {
+            let (mut visits, mut count) = (4, 0);
+            let walked = retained.walk(filter, "", Search::Indexed, &mut visits, |_| {
+                count += 1;
+                true
+            });
+            assert_eq!((walked, count), (WalkEnd::End, expected), "{filter}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use mqtt::topic::{has_wildcard, matches};
 use mqtt::{Message, QoS};
 use serde::{Deserialize, Serialize};
 
-use super::{Retained, WalkEnd};
+use super::{Retained, Search, WalkEnd};
 use crate::PRESENCE;
 use crate::limits::REPLAY_EARLY_MAX;
 use crate::subscription::Sub;
@@ -165,13 +165,14 @@ impl Retained {
         replays: &mut Replays,
         client: &str,
         clock_ms: u64,
+        search: Search,
         visits: &mut usize,
         take: &mut dyn FnMut(Replayed<'_>) -> bool,
     ) -> Resumed {
         while let Some(mut first) = replays.first() {
             let (filter, replay) = (first.key().clone(), first.get_mut());
             let from = std::mem::take(&mut replay.from);
-            let walked = self.walk(&filter, &from, visits, |topic| {
+            let walked = self.walk(&filter, &from, search, visits, |topic| {
                 replay.early.remove(topic)
                     || self.give(replay, topic, client, clock_ms, take) != Given::NoRoom
             });

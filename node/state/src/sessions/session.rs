@@ -16,7 +16,7 @@ use crate::cluster::nodes::EpochId;
 use crate::compact::{Sparse, Vacant};
 use crate::limits::{ASSIGNED_IN_MEMORY, QueueLimits, RESERVE_AHEAD, RESERVED_MAX, SHARED_AHEAD};
 use crate::queues::{Entry, Queue, QueueContext, Queues};
-use crate::retained::Retained;
+use crate::retained::{Retained, Search};
 use crate::{Claim, Claimant, Cluster, Incarnation, Replay, Replayed, Replays};
 
 /// A moment that never comes.
@@ -250,12 +250,13 @@ impl Session {
         client: &str,
         queues: &Queues,
         qcx: &QueueContext,
+        search: Search,
         visits: &mut usize,
     ) {
         let Self { unfinished, queue, .. } = self;
         unfinished.edit_if_any(|unfinished| {
             let Some(replaying) = &mut unfinished.replaying else { return };
-            retained.resume(&mut replaying.replays, client, qcx.clock_ms, visits, &mut |replayed| {
+            retained.resume(&mut replaying.replays, client, qcx.clock_ms, search, visits, &mut |replayed| {
                 let has_room = queue.has_room_for_retained(&qcx.limits);
                 if has_room {
                     queue.append(entry(replayed, queues), qcx);

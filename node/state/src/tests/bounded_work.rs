@@ -99,3 +99,36 @@ fn a_sweep_ends_at_the_fan_out_limit_and_later_ones_finish_the_work() {
     assert_eq!(sizes, [first, CLIENTS - first, 0]);
     assert_eq!(rig.state.seen().wills_published, CLIENTS as u64);
 }
+
+#[test]
+fn the_subscribes_of_a_pack_share_a_budget_of_retained_topics() {
+    const CLIENTS: usize = 64;
+    let mut rig = Rig::new(1);
+    // The levels `a` and `y` alternate, so the index cannot skip anything.
+    for n in 0..1_000 {
+        rig.publish(1, retained(&format!("{n:04}/{}", ["a/x", "b/y"][n % 2]), "other", 1));
+    }
+    rig.publish(1, retained("last/a/y", "wanted", 1));
+    let subscribe = |n: usize| {
+        let (incarnation, _) = rig.claim(1, persistent(&n.to_string()));
+        let subscriptions = vec![sub("+/a/y", 1)];
+        Command::Subscribe {
+            client: n.to_string().into(),
+            incarnation,
+            subscriptions,
+            start: Start::default(),
+        }
+    };
+    let commands = (0..CLIENTS).map(subscribe).collect();
+    let pack = rig.pack(1, commands);
+    rig.apply(&pack);
+    let served = |rig: &Rig| (0..CLIENTS).filter(|n| rig.payloads(&n.to_string()) == ["wanted"]).count();
+    assert!((1..CLIENTS / 2).contains(&served(&rig)), "{}", served(&rig));
+
+    for effect in rig.effects.clone() {
+        if let Effect::ReplayNext { client, incarnation, .. } = effect {
+            rig.run(1, Command::Replay { client, incarnation });
+        }
+    }
+    assert_eq!(served(&rig), CLIENTS);
+}

@@ -8,7 +8,7 @@ fn one_step_of_a_listing_visits_a_bounded_number_of_topics() {
     let mut rig = Rig::new(1);
     let count = 2 * REPLAY_VISITS_MAX + 1;
     for i in 0..count {
-        let last = if i + 1 == count { "wanted" } else { "other" };
+        let last = if i + 1 == count { "wanted" } else { "wanted/other" };
         rig.publish(1, retained(&format!("{i:05}/{last}"), "x", 1));
     }
     let (mut from, mut steps, mut found) = (Some(Box::<str>::default()), 0, Vec::new());

@@ -119,7 +119,7 @@ fn a_long_search_is_split_into_several_commands() {
     // The search cannot skip any topic here.
     let mut rig = Rig::new(1);
     for i in 0..MANY {
-        rig.publish(1, retained(&format!("{i:05}/other"), "x", 1));
+        rig.publish(1, retained(&format!("{i:05}/wanted/other"), "x", 1));
     }
     rig.publish(1, retained("zz/wanted", "x", 1));
     let mut c = Subscriber::connect(&mut rig, 1);
@@ -154,7 +154,7 @@ fn takeover_failover_and_a_restored_snapshot_lose_and_repeat_nothing() {
 fn an_owner_is_asked_once_and_the_next_one_again() {
     let mut rig = Rig::new(2);
     for i in 0..MANY {
-        rig.publish(1, retained(&format!("{i:05}/other"), "x", 1));
+        rig.publish(1, retained(&format!("{i:05}/wanted/other"), "x", 1));
     }
     let asked = |rig: &Rig| rig.effects.iter().filter(|e| matches!(e, Effect::ReplayNext { .. })).count();
     let (inc, _) = rig.claim(1, persistent("c"));

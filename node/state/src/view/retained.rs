@@ -6,7 +6,7 @@ use mqtt::{Message, Publication, SubOptions};
 
 use crate::limits::REPLAY_VISITS_MAX;
 use crate::retained::replay::{Replay, Replayed, Replays, Resumed, Scope};
-use crate::retained::{WalkEnd, retained_owner};
+use crate::retained::{Search, WalkEnd, retained_owner};
 use crate::routing::Routing;
 use crate::sessions::Sessions;
 use crate::sessions::presence::Presence;
@@ -57,7 +57,7 @@ impl<'a> RetainedView<'a> {
             }
             replays.set(&topic, None);
         }
-        self.routing.retained.resume(replays, client, self.cluster.clock_ms(), visits, take)
+        self.routing.retained.resume(replays, client, self.cluster.clock_ms(), Search::Indexed, visits, take)
     }
 
     /// Passes a topic's retained message to `take` early if a client's replay still has to send it, because a
@@ -112,7 +112,7 @@ impl<'a> RetainedView<'a> {
         let walked = self
             .routing
             .retained
-            .walk(filter, from, &mut visits, |topic| self.get(topic).is_none_or(&mut take));
+            .walk(filter, from, Search::Indexed, &mut visits, |topic| self.get(topic).is_none_or(&mut take));
         match walked {
             WalkEnd::End => None,
             WalkEnd::Stopped(next) | WalkEnd::Paused(next) => Some(next),
