@@ -184,6 +184,7 @@ fields! {
     History {}
     MessageItem {
         1 => reader since V0_2,
+        2 => same_as since V0_3,
     }
     Meta {}
     Nodes {}

@@ -3,8 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
 use mqtt::Message;
+use parking_lot::Mutex;
 
+use super::payloads::shareable;
 use crate::record::is_expired;
 use crate::{Body, ReaderTag};
 
@@ -25,6 +29,8 @@ pub struct QueueMemory {
     references: AtomicU64,
     /// A broadcast is held once, but has an entry in every queue.
     entry_bytes: AtomicU64,
+    /// How many queued messages hold each [shareable] message, by its address.
+    holders: Mutex<HashMap<usize, u32, RandomState>>,
 }
 
 impl QueueMemory {
@@ -52,6 +58,20 @@ impl QueueMemory {
             + self.messages() * MESSAGE_OVERHEAD
             + self.references() * REFERENCE_BYTES
             + self.entry_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Adds or removes a holder of an inline message. Returns whether no other one holds it.
+    #[inline]
+    fn is_only_holder(&self, body: &Body, change: i32) -> bool {
+        let Some(message) = shareable(body) else { return true };
+        let address = Arc::as_ptr(message).addr();
+        let mut holders = self.holders.lock();
+        let before = holders.remove(&address).unwrap_or(0);
+        let after = before.saturating_add_signed(change);
+        if after > 0 {
+            holders.insert(address, after);
+        }
+        before == 0 || after == 0
     }
 }
 
@@ -106,7 +126,9 @@ impl QueuedMessage {
         let size_bytes = body.size_bytes();
         if let Body::Inline(_) = body {
             memory.messages.fetch_add(1, Ordering::Relaxed);
-            memory.held_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
+            if memory.is_only_holder(&body, 1) {
+                memory.held_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
+            }
         } else {
             memory.references.fetch_add(1, Ordering::Relaxed);
         }
@@ -158,7 +180,9 @@ impl Drop for QueuedMessage {
         }
         if let Body::Inline(_) = self.body {
             self.memory.messages.fetch_sub(1, Ordering::Relaxed);
-            self.memory.held_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);
+            if self.memory.is_only_holder(&self.body, -1) {
+                self.memory.held_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);
+            }
         } else {
             self.memory.references.fetch_sub(1, Ordering::Relaxed);
         }

@@ -11,6 +11,7 @@ mod held;
 mod memory;
 mod overflow;
 mod page;
+mod payloads;
 mod queue;
 mod readers;
 mod snapshot;

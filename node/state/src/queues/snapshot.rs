@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::Extra;
 use super::memory::{QueuedMessage, Received};
+use super::payloads::{Content, FirstItems, shareable};
 use super::{Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
-use crate::{Body, Offset, QueueSeq, ReaderTag};
+use crate::{Address, Body, Offset, QueueSeq, ReaderTag};
 
 /// Describes why decoded items are inconsistent.
 pub(crate) type Corruption = &'static str;
@@ -27,11 +28,14 @@ pub(crate) struct MessageItem {
     pub body: Body,
     #[serde(skip)]
     pub reader: Option<Arc<ReaderTag>>,
+    /// The position of an earlier item with the same message. `body` then has only its size.
+    #[serde(skip)]
+    pub same_as: Option<u32>,
 }
 
 impl MessageItem {
     pub(crate) fn new(is_shared: bool, body: Body) -> Self {
-        Self { is_shared, received_ms: None, body, reader: None }
+        Self { is_shared, received_ms: None, body, reader: None, same_as: None }
     }
 }
 
@@ -72,12 +76,17 @@ pub(crate) struct BacklogItem {
     pub overflow: Option<OverflowItem>,
 }
 
-#[derive(Default)]
 pub(crate) struct QueueEncoder {
     numbers: HashMap<*const QueuedMessage, u32, RandomState>,
+    /// `None`: the format has no [`MessageItem::same_as`].
+    first_items: Option<FirstItems>,
 }
 
 impl QueueEncoder {
+    pub(crate) fn new(shares_payloads: bool) -> Self {
+        Self { numbers: HashMap::default(), first_items: shares_payloads.then(FirstItems::default) }
+    }
+
     /// Numbers and writes the messages of `queue` that no earlier queue had. Must precede encoding the queue.
     pub(crate) fn messages(
         &mut self,
@@ -92,11 +101,22 @@ impl QueueEncoder {
                     Received::At(ms) => Some(ms),
                     Received::NoLaterThan(_) => None,
                 };
+                let shared = self.first_items.as_mut().zip(shareable(&message.body));
+                let same_as = shared.and_then(|(first_items, shared)| first_items.earlier(shared, next));
+                let body = match same_as {
+                    Some(_) => Body::Stored {
+                        address: Address { feed: 0, position: 0 },
+                        size_bytes: message.size_bytes() as u32,
+                        expires_at_ms: 0,
+                    },
+                    None => message.body.clone(),
+                };
                 write(MessageItem {
                     is_shared: message.is_shared,
                     received_ms,
-                    body: message.body.clone(),
+                    body,
                     reader: message.reader.clone(),
+                    same_as,
                 })?;
             }
         }
@@ -145,19 +165,33 @@ pub(crate) struct QueueDecoder {
     messages: Vec<Arc<QueuedMessage>>,
     /// Interns the filters of shared subscriptions.
     groups: HashSet<Arc<str>, RandomState>,
+    /// Interns retained messages, which format 1 repeats for every queue.
+    payloads: HashSet<Content, RandomState>,
 }
 
 impl QueueDecoder {
     /// Holds the next message.
-    pub(crate) fn message(&mut self, item: MessageItem, queues: &Queues, clock_ms: u64) {
-        let received = item.received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
-        self.messages.push(QueuedMessage::tagged(
-            item.body,
-            received,
-            item.is_shared,
-            item.reader,
-            &queues.memory,
-        ));
+    pub(crate) fn message(
+        &mut self,
+        item: MessageItem,
+        queues: &Queues,
+        clock_ms: u64,
+    ) -> Result<(), Corruption> {
+        let MessageItem { is_shared, received_ms, body, reader, same_as } = item;
+        let body = match (same_as, shareable(&body)) {
+            (Some(earlier), _) => self.numbered(earlier)?.body.clone(),
+            (None, Some(message)) => {
+                Body::Inline(Arc::clone(&self.payloads.get_or_insert(Content(Arc::clone(message))).0))
+            }
+            (None, None) => body,
+        };
+        let received = received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
+        self.messages.push(QueuedMessage::tagged(body, received, is_shared, reader, &queues.memory));
+        Ok(())
+    }
+
+    fn numbered(&self, number: u32) -> Result<&Arc<QueuedMessage>, Corruption> {
+        self.messages.get(number as usize).ok_or("the snapshot refers to a missing message")
     }
 
     /// Adds its backlog to a decoded queue.
@@ -207,8 +241,7 @@ impl QueueDecoder {
     }
 
     fn entry(&mut self, item: EntryItem) -> Result<Entry, Corruption> {
-        let message = self.messages.get(item.message as usize).cloned();
-        let message = message.ok_or("the snapshot refers to a missing message")?;
+        let message = Arc::clone(self.numbered(item.message)?);
         let group = item.group.map(|group| Arc::clone(self.groups.get_or_insert(group)));
         let mut entry = Entry::with(
             message,

@@ -104,6 +104,10 @@ impl Contents {
                 self.queued_messages += 1;
                 self.queued_bytes += message.size_bytes() as u64;
             }
+            Item::Message(MessageItem { body, same_as: Some(_), reader: None, .. }) => {
+                self.queued_messages += 1;
+                self.queued_bytes += body.size_bytes() as u64;
+            }
             Item::Retained(item) => {
                 self.retained_messages += 1;
                 self.retained_bytes += item.message.size_bytes() as u64;

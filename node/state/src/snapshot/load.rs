@@ -71,7 +71,9 @@ impl Loader {
                     return Err(damaged("duplicate feed in the snapshot"));
                 }
             }
-            Item::Message(message) => self.queues.message(message, queues, cluster.clock_ms()),
+            Item::Message(message) => {
+                self.queues.message(message, queues, cluster.clock_ms()).map_err(damaged)?
+            }
             Item::Login(client, encoded) => self.login(client, encoded)?,
             Item::CleanSubscriptions(client, count) => sessions.set_clean_subscriptions(client, count),
             Item::Place(client, filter, place) => sessions.places.set(&client.into(), filter, place),

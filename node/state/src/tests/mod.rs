@@ -38,6 +38,7 @@ mod presence;
 mod presence_model;
 mod presubscribing;
 mod publishing;
+mod queue_memory;
 mod quotas;
 mod readers;
 mod rebalancing;

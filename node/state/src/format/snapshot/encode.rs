@@ -175,7 +175,7 @@ impl Parts {
     ) -> io::Result<QueueEncoder> {
         let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
         let of_groups = self.backlogs.sorted().map(|(_, queue)| &**queue);
-        let mut encoder = QueueEncoder::default();
+        let mut encoder = QueueEncoder::new(self.cluster.feature_level >= FIELDS_LEVEL);
         for queue in of_sessions.chain(of_groups) {
             encoder.messages(queue, &mut write)?;
         }
