@@ -211,6 +211,10 @@ pub enum Command {
         credential: crate::ApiCredential,
         command: Box<Command>,
     },
+    /// Moves the messages that these sessions hold in memory to the message store.
+    Spill {
+        clients: Vec<Arc<str>>,
+    },
 }
 
 impl Command {

@@ -158,7 +158,7 @@ pub use subscription::{Maker, Overlap, StoredOptions, Subscription, Subscription
 pub use survey::measure::FrozenUsage;
 pub use survey::{
     Backlog, Cut, DiskBudget, Enforcement, Evictor, FrozenBacklogs, HeadOffsets, Needed, QueueListing,
-    Survey, bisect_readable,
+    SpillRules, Survey, bisect_readable,
 };
 pub use syntax::{
     CONSUMER_PREFIX, End, PRESENCE, QUEUE_PREFIX, READER_PREFIX, STREAM_PREFIX, Start, StreamFilter,

@@ -169,6 +169,9 @@ pub const ASSIGNED_IN_MEMORY: Size = Size { messages: 100_000, bytes: 64 << 20 }
 /// What a session or a shared subscription holds in memory while a node reports memory [`Pressure`](crate::Pressure).
 pub const UNDER_PRESSURE: Size = Size { messages: 32, bytes: 16 << 10 };
 
+/// What one `Spill` moves to the store: the entries of its sessions, and bytes. Its last message may exceed the bytes.
+pub const SPILL_PAGE: Size = Size { messages: 8_192, bytes: 4 << 20 };
+
 /// What one `Advance` moves from the store to a session. Its entries are references to the records.
 pub const SESSION_PAGE: Size = Size { messages: 2048, bytes: 8 << 20 };
 

@@ -11,6 +11,7 @@
 //! oldest   the ages of streams and work queues;  properties: what their messages are sent with
 //! reads    schedules the reads of the store, and reserves their memory
 //! repair   checks that the store is complete, and fetches missing records from peers
+//! spill    moves the messages of offline and stalled sessions out of memory
 //! ```
 
 mod collector;
@@ -27,6 +28,7 @@ pub(crate) mod properties;
 mod queue_budget;
 pub(crate) mod reads;
 mod repair;
+mod spill;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -219,6 +221,7 @@ impl Backlogs {
         spawn_until(stop, Janitor::new(self.clone()).run());
         spawn_until(stop, self.clone().report_pressure());
         spawn_when_serving(&self.node, stop, Enforcer::new(self.clone()).run());
+        spawn_when_serving(&self.node, stop, self.clone().run_spiller());
     }
 
     /// Keeps the cluster informed of what this node is short of.

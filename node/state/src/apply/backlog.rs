@@ -6,7 +6,7 @@ use super::shared::Dispatcher;
 use super::subscribe::SubscriptionHandler;
 use crate::backlog::Advance;
 use crate::context::Context;
-use crate::queues::{QueueContext, Queues};
+use crate::queues::{QueueContext, Queues, Spill};
 use crate::routing::Routing;
 use crate::sessions::Sessions;
 use crate::{Cluster, ConsumerId};
@@ -47,6 +47,16 @@ impl BacklogHandler<'_> {
         session.queue.rejoin(&mut self.queues.feeds);
         qcx.report(|| ConsumerId::Session(client.into()), &mut self.cx.effects);
         self.sessions.update_parking(client, &mut self.routing.index);
+    }
+
+    /// `Command::Spill`.
+    pub(crate) fn spill(&mut self, clients: &[Arc<str>]) {
+        let mut spill = Spill::new(self.cluster, self.queues, &mut self.cx.effects);
+        for client in clients {
+            if let Some(session) = self.sessions.session_mut(client) {
+                spill.queue(&mut session.queue);
+            }
+        }
     }
 
     /// One item of `Command::Advance`.

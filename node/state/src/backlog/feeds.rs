@@ -176,10 +176,15 @@ impl Feeds {
         open
     }
 
-    /// As [`Self::append`], to the feed of a stream or a work queue, which keeps its `tail` itself.
-    pub(crate) fn append_dated(&mut self, feed: FeedId, tail: &mut Size, size_bytes: usize) {
+    /// As [`Self::append`], to a feed without a filter, whose `tail` the caller keeps.
+    pub(crate) fn append_to(&mut self, feed: FeedId, tail: &mut Size, size_bytes: usize) {
         self.targets.push(Target { feed, at: *tail });
         *tail += Size::of(size_bytes);
+    }
+
+    /// As [`Self::append_to`], for a stream or a work queue.
+    pub(crate) fn append_dated(&mut self, feed: FeedId, tail: &mut Size, size_bytes: usize) {
+        self.append_to(feed, tail, size_bytes);
         self.annotation = Some(Annotation { timestamp_ms: 0, failure: None });
     }
 

@@ -239,4 +239,10 @@ impl Cluster {
     pub(crate) fn bounds_retained_scans(&self) -> bool {
         self.feature_level >= V0_3
     }
+
+    /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
+    #[inline]
+    pub fn can_spill(&self) -> bool {
+        self.feature_level >= V0_3
+    }
 }

@@ -26,6 +26,7 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("ClaimWithCredential", Command::Claim(claim)),
         ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
         ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
+        ("Spill", Command::Spill { clients: vec!["c".into()] }),
     ]
 }
 

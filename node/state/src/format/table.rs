@@ -147,6 +147,7 @@ commands! {
     [51] since V0_2: Usage(report);
     [52] since V0_2: Births(batch);
     [53] since V0_3: Authorized { credential, command as nested };
+    [54] since V0_3: Spill { clients };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.

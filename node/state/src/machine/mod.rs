@@ -304,6 +304,10 @@ impl State {
                 let mut handler = BacklogHandler { cluster, routing, sessions, queues, cx };
                 advances.iter().for_each(|advance| handler.advance(advance));
             }
+            Command::Spill { clients } => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                BacklogHandler { cluster, routing, sessions, queues, cx }.spill(clients);
+            }
             Command::Discard(discard) => {
                 let Self { cluster, routing, sessions, queues, .. } = self;
                 return BacklogHandler { cluster, routing, sessions, queues, cx }.discard(discard);

@@ -36,6 +36,10 @@ impl<T> CowQueue<T> {
 }
 
 impl<T: Clone> CowQueue<T> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.pieces.iter_mut().flat_map(|piece| Arc::make_mut(piece).iter_mut())
+    }
+
     pub(super) fn push_back(&mut self, item: T) {
         match self.pieces.back_mut() {
             Some(last) if last.len() < PIECE => Arc::make_mut(last).push_back(item),

@@ -15,6 +15,7 @@ mod payloads;
 mod queue;
 mod readers;
 mod snapshot;
+mod spill;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
     BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem,
 };
+pub(crate) use spill::Spill;
 
 /// What all queues share.
 #[derive(Debug, Default)]
