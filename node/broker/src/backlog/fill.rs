@@ -19,6 +19,8 @@ const READ_RETRY: Duration = Duration::from_millis(250);
 /// Nothing wakes the reader of a shared subscription, so it polls this often, and gives up after so many polls.
 const GROUP_POLL: Duration = Duration::from_millis(10);
 const GROUP_POLLS: u32 = 50;
+/// The memory with which a session's page is read if its owner has none left.
+const SESSION_PAGE_MIN_BYTES: u64 = 16 << 10;
 
 impl Backlogs {
     /// Moves stored messages into the consumer's queue while that has room. Does nothing if that is under way.
@@ -47,11 +49,7 @@ impl Backlogs {
                 continue;
             };
             polls = 0;
-            let (reading, owner) = (consumer.clone(), self.owner_of(consumer));
-            let read = move |this: &Self, memory: &mut Reservation| this.next_page(&reading, memory.bytes());
-            // The log accounts for the proposal.
-            let (advance, _) = self.read_page(&owner, Lane::Indexed, memory_for(page), read).await;
-            let is_done = match advance {
+            let is_done = match self.read_next_page(consumer.clone(), page).await {
                 Ok(None) => true,
                 Ok(Some(advance)) => {
                     self.node.log.propose_and_wait(Command::Advance(vec![advance])).await.is_ok()
@@ -63,6 +61,27 @@ impl Backlogs {
                 tokio::time::sleep(READ_RETRY).await;
             }
         }
+    }
+
+    /// The log accounts for the result.
+    async fn read_next_page(
+        self: &Arc<Self>,
+        consumer: ConsumerId,
+        page: Size,
+    ) -> io::Result<Option<Advance>> {
+        let owner = self.owner_of(&consumer);
+        if !matches!(consumer, ConsumerId::Session(_)) {
+            let read = move |this: &Self, memory: &mut Reservation| this.next_page(&consumer, memory.bytes());
+            return self.read_page(&owner, Lane::Indexed, memory_for(page), read).await.0;
+        }
+        // A session's page keeps no payloads, so the read slots bound its memory. If it waited for more, others' stalled
+        // clients would hold up its backlog.
+        let mut memory = self.node.memory.reservation(Category::Replays, &owner);
+        let read = move |this: &Self| {
+            memory.resize(memory_for(page).min(memory.room().max(SESSION_PAGE_MIN_BYTES)));
+            this.next_page(&consumer, memory.bytes())
+        };
+        self.read_for(&owner, read).await
     }
 
     /// How much to read for the consumer. `None`: nothing, or it is up to another node.
