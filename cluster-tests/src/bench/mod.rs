@@ -74,7 +74,7 @@ enum Scenario {
     Streams(streams::Args),
     /// Jobs per second from a work queue, by the number of workers, their prefetch, and per-key ordering (1 minute).
     Queues(queues::Args),
-    /// Greedy workloads on three nodes with 1 GiB of memory and 2 GiB of disk each, and a bystander (7 minutes).
+    /// Generated greedy workloads on three small nodes, and a bystander (a minute per seed).
     Isolation(isolation::Args),
     /// A million connected clients over an in-memory transport.
     #[cfg(feature = "in-memory")]

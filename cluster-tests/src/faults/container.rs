@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use rustix::fs::{major, minor, statvfs};
+use rustix::fs::{major, minor};
 
 use super::disk::run;
 use crate::fresh;
@@ -117,11 +117,6 @@ impl Container {
         let file = if self.is_v2() { "memory.events" } else { "memory.oom_control" };
         let events = fs::read_to_string(self.memory.join(file)).unwrap_or_default();
         events.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0)
-    }
-
-    /// Used bytes of the volume.
-    pub fn disk_bytes(&self) -> u64 {
-        statvfs(&self.volume).map_or(0, |stat| (stat.f_blocks - stat.f_bfree) * stat.f_frsize)
     }
 
     /// Limits the write operations per second on the volume. `None` lifts the limit.

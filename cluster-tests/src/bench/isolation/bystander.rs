@@ -6,13 +6,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::greedy::{POLL_INTERVAL, Tally};
 use super::site::{Site, login};
+use super::tally::Tally;
 use crate::mqtt::{self, Client, Error, Options, Publish};
 use crate::worker::{Stop, Worker};
 use crate::{fresh, wait};
 
 pub const USER: &str = "bystander";
+/// How often a blocked client checks whether it should stop, and how long a refused one waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
 const VISIT_INTERVAL: Duration = Duration::from_millis(500);
 /// A PUBACK or a message that takes longer is missing.
@@ -41,6 +43,15 @@ pub struct Report {
 impl Report {
     pub fn refused(&self) -> u64 {
         self.publishes.refused() + self.visits.refused()
+    }
+
+    pub fn longest_wait(&self) -> Duration {
+        [&self.pubacks, &self.reconnects, &self.histories]
+            .into_iter()
+            .flatten()
+            .copied()
+            .max()
+            .unwrap_or_default()
     }
 }
 

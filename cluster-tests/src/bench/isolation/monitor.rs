@@ -52,6 +52,7 @@ pub struct Samples {
     /// The sample with the most anonymous memory.
     pub peak: Sample,
     pub last: Sample,
+    pub has_lost_lease: bool,
 }
 
 /// One thread per node, so that a stalled node does not hide the others' peaks.
@@ -63,6 +64,7 @@ pub fn watch(pid: u32, api: SocketAddr) -> Worker<Samples> {
                 if sample.anonymous_bytes >= samples.peak.anonymous_bytes {
                     samples.peak = sample.clone();
                 }
+                samples.has_lost_lease |= sample.metric("rookery_lease_valid") == Some(0);
                 samples.last = sample;
             }
             wait::within(SCRAPE_INTERVAL, || stop.is_requested().then_some(()));

@@ -1,4 +1,4 @@
-//! The figures of a phase, and the verdict on them.
+//! The measurements of a trial, and the oracles that judge them.
 
 use std::fmt::{self, Display};
 use std::io;
@@ -6,30 +6,50 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::bystander;
-use super::monitor::{Sample, Samples};
-use crate::report::{Table, ms, quantile, seconds};
+use super::monitor::Samples;
+use super::rig::MEMORY_LIMIT_BYTES;
+use super::tally::Tally;
+use crate::report::{ms, quantile};
 
-pub const SUMMARY_HEADINGS: [&str; 9] = [
-    "nodes killed",
-    "elections",
-    "bystander: lost",
-    "refused",
-    "p99 PUBACK",
-    "peak RssAnon",
-    "peak disk",
-    "accounted ÷ growth: peak",
-    "end",
-];
+pub const SUMMARY_HEADINGS: [&str; 5] =
+    ["p99 PUBACK", "longest wait", "peak RssAnon", "accounted ÷ growth", "violated"];
 
-/// A smaller growth is mostly allocator noise, so no ratio is shown.
-const GROWTH_MIN_BYTES: u64 = 16 << 20;
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const ACCOUNT_TOLERANCE: f64 = 0.2;
+/// A smaller growth is mostly the allocator's free pages, so the account is not compared with it.
+const GROWTH_MIN_BYTES: u64 = MEMORY_LIMIT_BYTES / 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Oracle {
+    /// No node dies.
+    Alive,
+    /// Anonymous memory stays below the node's limit.
+    Memory,
+    /// At a node's peak, its account is within 20 % of that memory's growth.
+    Account,
+    /// There is no election, and no node loses its lease.
+    Stable,
+    /// The bystander is never refused or disconnected.
+    Served,
+    /// The bystander loses nothing.
+    Complete,
+    /// The bystander waits a second at most.
+    Prompt,
+    /// Afterwards each node restarts within its limit, one of them behind the leader's snapshot.
+    Restart,
+}
+
+impl Display for Oracle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
 
 pub struct NodeOutcome {
     pub title: String,
     /// Anonymous memory of the empty node.
     pub idle_bytes: u64,
     pub peak_bytes: u64,
-    pub peak_disk_bytes: u64,
     pub samples: Samples,
     pub exit: Option<ExitStatus>,
     pub oom_kills: u64,
@@ -39,137 +59,104 @@ pub struct Outcome {
     pub nodes: Vec<NodeOutcome>,
     pub elections: u64,
     pub bystander: bystander::Report,
-    /// The name and the result of each workload.
-    pub workloads: Vec<(String, io::Result<String>)>,
-    /// The time until a restarted follower was ready, if the phase restarts one.
-    pub restart: Option<io::Result<Duration>>,
+    /// Of each crowd and each caller of the API.
+    pub greedy: Vec<Tally>,
+    /// The most memory that a restart took. `None`: a node had died before.
+    pub restart: Option<io::Result<u64>>,
 }
 
 fn mib(bytes: u64) -> String {
     format!("{} MiB", bytes >> 20)
 }
 
-fn or_dash(text: Option<String>) -> String {
-    text.unwrap_or_else(|| "–".into())
-}
-
 impl NodeOutcome {
-    fn growth_bytes(&self, sample: &Sample) -> u64 {
-        sample.anonymous_bytes.saturating_sub(self.idle_bytes)
-    }
-
-    fn accounted_ratio(&self, sample: &Sample) -> Option<f64> {
-        let growth = Some(self.growth_bytes(sample)).filter(|growth| *growth >= GROWTH_MIN_BYTES)?;
-        Some(sample.accounted_bytes()? as f64 / growth as f64)
-    }
-
-    fn accounting(&self, sample: &Sample) -> String {
-        let (accounted, growth) =
-            (or_dash(sample.accounted_bytes().map(mib)), mib(self.growth_bytes(sample)));
-        let ratio = self.accounted_ratio(sample).map(|ratio| format!(" = {ratio:.2}"));
-        format!("{accounted} ÷ {growth}{}", ratio.unwrap_or_default())
+    fn accounted_ratio(&self) -> Option<f64> {
+        let growth = self.samples.peak.anonymous_bytes.saturating_sub(self.idle_bytes);
+        (growth >= GROWTH_MIN_BYTES).then_some(self.samples.peak.accounted_bytes()? as f64 / growth as f64)
     }
 }
 
 impl Outcome {
-    pub fn killed(&self) -> usize {
-        self.nodes.iter().filter(|node| node.exit.is_some()).count()
+    fn peak_bytes(&self) -> u64 {
+        self.nodes.iter().map(|node| node.peak_bytes).max().unwrap_or(0)
     }
 
-    fn lost(&self) -> usize {
-        self.bystander.lost.iter().sum()
+    /// That of the node whose account is furthest off.
+    fn accounted_ratio(&self) -> Option<f64> {
+        let ratios = self.nodes.iter().filter_map(NodeOutcome::accounted_ratio);
+        ratios.max_by(|a, b| (a - 1.0).abs().total_cmp(&(b - 1.0).abs()))
     }
 
-    pub fn failures(&self) -> Vec<String> {
-        let mut failures = Vec::new();
-        for node in &self.nodes {
-            failures.extend(node.exit.map(|exit| format!("{} died ({exit})", node.title)));
+    pub fn violates(&self, oracle: Oracle) -> bool {
+        match oracle {
+            Oracle::Alive => self.nodes.iter().any(|node| node.exit.is_some()),
+            Oracle::Memory => self.peak_bytes() > MEMORY_LIMIT_BYTES,
+            Oracle::Account => {
+                self.accounted_ratio().is_some_and(|ratio| (ratio - 1.0).abs() > ACCOUNT_TOLERANCE)
+            }
+            Oracle::Stable => self.elections > 0 || self.nodes.iter().any(|node| node.samples.has_lost_lease),
+            Oracle::Served => self.bystander.refused() > 0,
+            Oracle::Complete => self.bystander.lost != [0; 3],
+            Oracle::Prompt => self.bystander.longest_wait() > WAIT_MAX,
+            Oracle::Restart => self
+                .restart
+                .as_ref()
+                .is_some_and(|peak| !peak.as_ref().is_ok_and(|peak| *peak <= MEMORY_LIMIT_BYTES)),
         }
-        let (elections, lost, refused) = (self.elections, self.lost(), self.bystander.refused());
-        failures.extend((elections > 0).then(|| format!("{elections} elections")));
-        failures.extend((lost > 0).then(|| format!("the bystander lost {lost} deliveries")));
-        failures.extend((refused > 0).then(|| format!("the bystander was refused {refused} times")));
-        for (name, result) in &self.workloads {
-            failures.extend(result.as_ref().err().map(|error| format!("{name}: {error}")));
-        }
-        if let Some(Err(error)) = &self.restart {
-            failures.push(error.to_string());
-        }
-        failures
+    }
+
+    /// How close the trial came to the bounds. The search follows it upwards.
+    pub fn strain(&self) -> f64 {
+        self.peak_bytes() as f64 / MEMORY_LIMIT_BYTES as f64
+            + self.bystander.longest_wait().div_duration_f64(WAIT_MAX)
     }
 
     /// The cells below [`SUMMARY_HEADINGS`]: the worst node's figures.
-    pub fn summary(&self) -> [String; 9] {
-        let peak = |bytes: fn(&NodeOutcome) -> u64| mib(self.nodes.iter().map(bytes).max().unwrap_or(0));
-        let worst_ratio = |sample: fn(&Samples) -> &Sample| {
-            let ratios = self.nodes.iter().filter_map(|node| node.accounted_ratio(sample(&node.samples)));
-            let worst = ratios.max_by(|a, b| (a - 1.0).abs().total_cmp(&(b - 1.0).abs()));
-            or_dash(worst.map(|ratio| format!("{ratio:.2}")))
-        };
+    pub fn summary(&self, violated: &[Oracle]) -> [String; 5] {
         [
-            self.killed().to_string(),
-            self.elections.to_string(),
-            self.lost().to_string(),
-            self.bystander.refused().to_string(),
             ms(quantile(&self.bystander.pubacks, 0.99)),
-            peak(|node| node.peak_bytes),
-            peak(|node| node.peak_disk_bytes),
-            worst_ratio(|samples| &samples.peak),
-            worst_ratio(|samples| &samples.last),
+            ms(self.bystander.longest_wait()),
+            mib(self.peak_bytes()),
+            self.accounted_ratio().map_or("–".into(), |ratio| format!("{ratio:.2}")),
+            violated.iter().map(Oracle::to_string).collect::<Vec<_>>().join(", "),
         ]
     }
 }
 
 impl Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new("", self.nodes.iter().map(|node| &node.title));
-        let mut row = |title: &str, cell: &dyn Fn(&NodeOutcome) -> String| {
-            table.row(title, self.nodes.iter().map(cell));
-        };
-        let at_end = |node: &NodeOutcome, name: &str| or_dash(node.samples.last.metric(name).map(mib));
-        row("OOM kills", &|node| node.oom_kills.to_string());
-        row("peak RssAnon", &|node| mib(node.peak_bytes));
-        row("memory limit", &|node| at_end(node, "rookery_memory_limit_bytes"));
-        row("accounted ÷ growth, at the peak", &|node| node.accounting(&node.samples.peak));
-        row("accounted ÷ growth, at the end", &|node| node.accounting(&node.samples.last));
-        row("reported as unaccounted, at the end", &|node| at_end(node, "rookery_memory_unaccounted_bytes"));
-        row("peak disk use", &|node| mib(node.peak_disk_bytes));
-        row("store, at the end", &|node| at_end(node, "rookery_backlog_bytes"));
-        row("disk budget, at the end", &|node| at_end(node, "rookery_backlog_budget_bytes"));
-        writeln!(f, "{table}")?;
-
         for node in &self.nodes {
             let large = node.samples.peak.categories().filter(|(_, bytes)| *bytes >= 1 << 20);
-            let large: Vec<_> = large.map(|(name, bytes)| format!("{name} {}", mib(bytes))).collect();
-            if !large.is_empty() {
-                writeln!(f, "- {} at its peak: {}", node.title, large.join(", "))?;
+            let large: Vec<_> = large.map(|(name, bytes)| format!("{name} {}", bytes >> 20)).collect();
+            write!(f, "- {}: peak {} ({})", node.title, mib(node.peak_bytes), large.join(", "))?;
+            if node.samples.has_lost_lease {
+                f.write_str("; lost its lease")?;
+            }
+            match node.exit {
+                Some(exit) => writeln!(f, "; died ({exit}), {} OOM kills", node.oom_kills)?,
+                None => writeln!(f)?,
             }
         }
-        for (name, result) in &self.workloads {
-            match result {
-                Ok(text) => writeln!(f, "- {name}: {text}")?,
-                Err(error) => writeln!(f, "- {name} **failed**: {error}")?,
-            }
-        }
+        self.greedy.iter().try_for_each(|tally| writeln!(f, "- greedy: {tally}"))?;
         let bystander::Report { pubacks, publishes, reconnects, histories, visits, lost } = &self.bystander;
-        let times = |times: &[Duration]| {
-            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| ms(quantile(times, share)));
-            format!("p50 {p50}, p99 {p99}, max {max}")
-        };
+        let times = |times: &[Duration]| [0.5, 0.99, 1.0].map(|share| ms(quantile(times, share))).join(" / ");
         let [offline, stream, live] = lost;
-        writeln!(f, "- bystander's publishes: {publishes}; PUBACK {}", times(pubacks))?;
+        writeln!(f, "- bystander's publishes: {publishes}; p50 / p99 / max {}", times(pubacks))?;
         writeln!(
             f,
             "- bystander's visits: {visits}; reconnect {}; last:50 {}",
             times(reconnects),
             times(histories)
         )?;
-        writeln!(f, "- bystander's losses: {offline} offline, {stream} in the stream, {live} live")?;
-        writeln!(f, "- {} nodes killed, {} elections", self.killed(), self.elections)?;
+        write!(
+            f,
+            "- {} elections; lost: {offline} offline, {stream} in the stream, {live} live",
+            self.elections
+        )?;
         match &self.restart {
-            Some(Ok(time)) => writeln!(f, "- a restarted follower was ready in {}", seconds(*time)),
-            Some(Err(error)) => writeln!(f, "- **{error}**"),
-            None => Ok(()),
+            Some(Ok(peak)) => writeln!(f, "; restarts took {}", mib(*peak)),
+            Some(Err(error)) => writeln!(f, "; {error}"),
+            None => writeln!(f),
         }
     }
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::cluster::cli;
 use crate::faults::Container;
 use crate::http;
-use crate::mqtt::Options;
+use crate::mqtt::{Options, Transport};
 
 const PASSWORD: &str = "isolation";
 const SALT: &str = "twelve bytes";
@@ -20,6 +20,7 @@ const SALT: &str = "twelve bytes";
 pub struct Site<'a> {
     /// The follower that serves the greedy clients and most of the bystander's, so that they compete for its resources.
     pub mqtt: SocketAddr,
+    pub transports: [Transport; 4],
     pub api: SocketAddr,
     pub leader_mqtt: SocketAddr,
     /// The other follower, which has no clients.
@@ -46,22 +47,17 @@ impl Site<'_> {
         Err(io::Error::other(format!("rookery {}: {}", args.join(" "), output.stderr.trim())))
     }
 
-    pub fn metric(&self, name: &str) -> Option<u64> {
-        let (_, metrics) = http::get(self.api, "/metrics").ok()?;
-        http::metric(&metrics, name).map(|value| value as u64)
-    }
-
-    pub fn put(&self, path: &str, body: &str) -> io::Result<()> {
-        match http::put(self.api, &format!("/api/v1/{path}"), body)? {
-            (200..300, _) => Ok(()),
-            (status, body) => Err(io::Error::other(format!("HTTP {status} {}", body.trim()))),
-        }
-    }
-
     /// The hash is a salted SHA in mosquitto's format: Argon2 would turn the run into a benchmark of logins.
-    pub fn add_user(&self, name: &str) -> io::Result<()> {
+    pub fn add_users(&self, names: &[String], query: &str) -> io::Result<()> {
         let hash = digest(&SHA512, format!("{PASSWORD}{SALT}").as_bytes());
         let hash = format!("$6${}${}", STANDARD.encode(SALT), STANDARD.encode(hash));
-        self.put(&format!("users/{name}"), &json!({ "password_hash": hash }).to_string())
+        let users: Vec<_> = names.iter().map(|name| json!({ "name": name, "password_hash": hash })).collect();
+        match http::post(self.api, &format!("/api/v1/users{query}"), &json!({ "users": users }).to_string())?
+        {
+            (200..300, _) => Ok(()),
+            (status, body) => {
+                Err(io::Error::other(format!("cannot add users: HTTP {status} {}", body.trim())))
+            }
+        }
     }
 }
