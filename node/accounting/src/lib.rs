@@ -4,6 +4,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
 mod category;
+mod fair_queue;
 mod memory;
 mod owner;
 mod reservation;
@@ -11,6 +12,7 @@ mod scheduler;
 mod share;
 
 pub use category::{Category, Class};
+pub use fair_queue::FairQueue;
 pub use memory::{MemoryAccount, MemoryUsage, held_within_tenant, share_of};
 pub use owner::Owner;
 pub use reservation::{Exhausted, Priority, Reservation};

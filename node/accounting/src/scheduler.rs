@@ -1,13 +1,11 @@
 //! Schedules the reads of a node's message store.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::{Owner, Reservation};
+use crate::{FairQueue, Owner, Reservation};
 
 /// Concurrent reads. Each takes a blocking thread. Indexed reads mostly wait for the disk, and scans use a core each.
 const INDEXED_SLOTS: usize = 6;
@@ -35,9 +33,7 @@ pub struct ReadScheduler {
 struct Queue {
     /// Zero while any read waits.
     free_slots: usize,
-    /// The keys of `waiters`, in the order of their turns.
-    turns: VecDeque<Owner>,
-    waiters: BTreeMap<Owner, VecDeque<oneshot::Sender<ReadSlot>>>,
+    waiters: FairQueue<oneshot::Sender<ReadSlot>>,
 }
 
 /// Permission for one read. Dropping it starts the next.
@@ -68,7 +64,7 @@ impl ReadScheduler {
                 queue.free_slots -= 1;
                 return ReadSlot(Some(shared.clone()));
             }
-            queue.push(&owner.outermost())
+            queue.push(owner)
         };
         granted.await.expect("a waiter leaves the queue only with a slot")
     }
@@ -98,29 +94,17 @@ impl ReadScheduler {
 impl Queue {
     fn push(&mut self, owner: &Owner) -> oneshot::Receiver<ReadSlot> {
         let (sender, receiver) = oneshot::channel();
-        let waiters = self.waiters.entry(owner.clone()).or_default();
-        if waiters.is_empty() {
-            self.turns.push_back(owner.clone());
-        }
-        waiters.push_back(sender);
+        self.waiters.push(owner.clone(), 1, sender);
         receiver
     }
 
     /// The waiter that gets a released slot. If there is none, the slot becomes free.
     fn release(&mut self) -> Option<oneshot::Sender<ReadSlot>> {
-        let Some(Entry::Occupied(mut waiters)) =
-            self.turns.pop_front().map(|owner| self.waiters.entry(owner))
-        else {
+        let Some((_, waiter)) = self.waiters.pop() else {
             self.free_slots += 1;
             return None;
         };
-        let next = waiters.get_mut().pop_front();
-        if waiters.get().is_empty() {
-            waiters.remove();
-        } else {
-            self.turns.push_back(waiters.key().clone());
-        }
-        next
+        Some(waiter)
     }
 }
 

@@ -4,10 +4,10 @@
 //! commands with a large fan-out. An expensive command therefore needs a permit. Without one it waits in a fair
 //! queue of owners. Cheap commands need none and overtake it, unless there are so many that the queue grows.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use accounting::Owner;
+use accounting::{FairQueue, Owner};
 use parking_lot::Mutex;
 use session::Conn;
 use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX};
@@ -29,7 +29,7 @@ pub(crate) const BYTES_MIN: usize = 256 << 10;
 const COMMAND_BYTES: usize = 256;
 /// What one delivery weighs in the fair queue, in bytes.
 const DELIVERY_BYTES: usize = 32;
-/// The messages of operators and flows that may wait. Those of clients are charged to their connections.
+/// The messages of the operators, or of one flow, that may wait. Those of clients are charged to their connections.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// Waiters that one task resumes.
 const TURNS_PER_TASK: usize = 256;
@@ -75,18 +75,12 @@ impl Waiter {
     }
 }
 
-/// Waiters are served by self-clocked fair queuing: owners get equal shares of the cost, not equal numbers of commands.
 #[derive(Default)]
 struct Window {
     in_flight: Cost,
-    /// By virtual finish time, then by arrival.
-    waiting: BTreeMap<(u64, u64), (Owner, Waiter)>,
-    /// The key of each owner's last waiter.
-    last: HashMap<Owner, (u64, u64)>,
-    /// The finish time of the waiter that was resumed last.
-    virtual_time: u64,
-    arrivals: u64,
-    waiting_bytes: usize,
+    waiting: FairQueue<Waiter>,
+    /// The sum of [`Waiter::held_bytes`] of each owner in `waiting`.
+    waiting_bytes: HashMap<Owner, usize>,
     /// The IDs of the publishers in `waiting`.
     publishers: HashSet<u64>,
     is_resuming: bool,
@@ -96,33 +90,28 @@ struct Window {
 
 impl Window {
     fn is_waiting(&self, owner: &Owner) -> bool {
-        let owner = &*owner.outermost();
-        self.current.as_ref() == Some(owner) || self.last.contains_key(owner)
+        self.current.as_ref() == Some(owner) || self.waiting.contains(owner)
     }
 
-    fn enqueue(&mut self, owner: &Owner, waiter: Waiter) {
-        let owner = owner.outermost().into_owned();
-        let start = self.last.get(&owner).map_or(self.virtual_time, |(finish, _)| *finish);
-        let key = (start + (waiter.cost.bytes + waiter.cost.fan_out * DELIVERY_BYTES) as u64, self.arrivals);
-        self.arrivals += 1;
-        self.waiting_bytes += waiter.held_bytes();
-        self.last.insert(owner.clone(), key);
-        self.waiting.insert(key, (owner, waiter));
+    fn enqueue(&mut self, owner: Owner, waiter: Waiter) {
+        *self.waiting_bytes.entry(owner.clone()).or_default() += waiter.held_bytes();
+        self.waiting.push(owner, (waiter.cost.bytes + waiter.cost.fan_out * DELIVERY_BYTES) as u64, waiter);
     }
 
     /// The waiter whose turn it is. `None` ends the resumption.
     fn next_turn(&mut self, has_room: bool) -> Option<Waiter> {
-        let next = if has_room { self.waiting.pop_first() } else { None };
+        let next = if has_room { self.waiting.pop() } else { None };
         (self.current, self.is_resuming) = (None, next.is_some());
-        let (key, (owner, waiter)) = next?;
-        if self.last.get(&owner) == Some(&key) {
-            self.last.remove(&owner);
+        let (owner, waiter) = next?;
+        if !self.waiting.contains(&owner) {
+            self.waiting_bytes.remove(&owner);
+        } else if let Some(bytes) = self.waiting_bytes.get_mut(&owner) {
+            *bytes -= waiter.held_bytes();
         }
         if let Some(id) = waiter.publisher {
             self.publishers.remove(&id);
         }
-        self.waiting_bytes -= waiter.held_bytes();
-        (self.virtual_time, self.current) = (key.0, Some(owner));
+        self.current = Some(owner);
         Some(waiter)
     }
 }
@@ -206,8 +195,7 @@ impl Pacer {
 
     /// Whether a message without a connection must be refused, because too many wait already.
     pub(crate) fn is_overrun_by(&self, owner: &Owner) -> bool {
-        let window = self.window.lock();
-        window.waiting_bytes >= WAITING_BYTES_MAX && window.is_waiting(owner)
+        self.window.lock().waiting_bytes.get(owner).is_some_and(|bytes| *bytes >= WAITING_BYTES_MAX)
     }
 
     /// Calls `propose` now, or in the owner's turn. The calls of one owner keep their order, whatever their cost.
@@ -228,7 +216,7 @@ impl Pacer {
             let permit = this.grant(&mut this.window.lock(), cost);
             propose(permit);
         });
-        window.enqueue(&owner, Waiter { publisher: None, cost, resume });
+        window.enqueue(owner, Waiter { publisher: None, cost, resume });
     }
 
     /// A permit for a client's publish. `None`: the caller must hold the publish, and `resume` is called in its owner's
@@ -246,7 +234,7 @@ impl Pacer {
         }
         if window.publishers.insert(conn.id()) {
             let waiter = Waiter { publisher: Some(conn.id()), cost, resume: Box::new(resume) };
-            window.enqueue(&owner_of(conn), waiter);
+            window.enqueue(owner_of(conn), waiter);
         }
         None
     }
