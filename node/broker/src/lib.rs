@@ -173,8 +173,9 @@ impl Broker {
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &gate, &acl, &backlogs);
         let sources = Sources::new(&node, &streams, &work_queues);
-        let subscriptions =
-            Subscriptions::new(&node, &gate, &acl, &admission, &quotas, &observers, &index, &queues, sources);
+        let subscriptions = Subscriptions::new(
+            &node, &gate, &acl, &admission, &quotas, &observers, &index, &queues, &pacer, sources,
+        );
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         Arc::new(Self {

@@ -27,6 +27,8 @@ const CONGESTION_EXEMPT: f64 = 1.0 / 16.0;
 pub(crate) const BYTES_MIN: usize = 256 << 10;
 /// What a command costs besides its message, in bytes.
 const COMMAND_BYTES: usize = 256;
+/// What adding or removing a subscription costs `apply`, in deliveries.
+const FILTER_FAN_OUT: usize = 8;
 /// What one delivery weighs in the fair queue, in bytes.
 const DELIVERY_BYTES: usize = 32;
 /// The messages of the operators, or of one flow, that may wait. Those of clients are charged to their connections.
@@ -142,6 +144,11 @@ impl Pacer {
     pub(crate) fn cost_of_publish(&self, fan_out: usize, bytes: usize) -> Cost {
         let is_exempt = bytes < BYTES_EXEMPT && self.node.log.congestion() < CONGESTION_EXEMPT;
         Cost { bytes: if is_exempt { 0 } else { bytes + COMMAND_BYTES }, ..Cost::of_fan_out(fan_out) }
+    }
+
+    /// The cost of adding or removing `count` subscriptions, whose filters have `bytes` together.
+    pub(crate) fn cost_of_filters(&self, count: usize, bytes: usize) -> Cost {
+        self.cost_of_publish(count * FILTER_FAN_OUT, bytes)
     }
 
     /// The owner and the cost of a login, if it needs a permit.

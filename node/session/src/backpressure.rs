@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use accounting::Category;
 use mqtt::Version;
 
 use super::outbound::Outbound;
@@ -37,6 +38,21 @@ impl Backpressure<'_> {
         out.receiving().subscription_waits = true;
         out.status.set_stalled(true);
         true
+    }
+
+    /// Processes no further packet until [`Self::release_request`], and charges `bytes` to the client's owner meanwhile.
+    /// Call this only while a SUBSCRIBE or UNSUBSCRIBE is passed to the broker.
+    pub fn hold_request(self, bytes: usize) {
+        let mut reservation = Box::new(self.conn.buffer_reservation(Category::Inbound));
+        reservation.resize(bytes as u64);
+        self.conn.out.lock().receiving().held_request = Some(reservation);
+    }
+
+    pub fn release_request(self) {
+        let held =
+            self.conn.out.lock().try_receiving_mut().and_then(|receiving| receiving.held_request.take());
+        drop(held);
+        self.resume_reading();
     }
 
     /// Called when nothing of the client's [`PublishOrder`] is under way any more. The order may be locked.

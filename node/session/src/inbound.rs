@@ -631,7 +631,8 @@ fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &mut Batch) 
             conn.trace(|| Event { topic, qos, packet_id, ..Event::received("SUBSCRIBE") });
         }
     }
-    batch.check_stall |= conn.acks().begin_subscription(items.len());
+    conn.acks().begin_subscription(items.len());
+    batch.check_stall = true;
     if items.len() > usize::from(conn.limits().filters_max) {
         return conn.acks().suback(subscribe.packet_id, &vec![ReasonCode::QuotaExceeded; items.len()]);
     }
@@ -671,7 +672,8 @@ fn unsubscribe_from(
         // UNSUBACK of 3.x has no error code.
         return Err(DecodeError::new(ReasonCode::QuotaExceeded, "too many topic filters"));
     }
-    batch.check_stall |= conn.acks().begin_subscription(filters.len());
+    conn.acks().begin_subscription(filters.len());
+    batch.check_stall = true;
     if too_many {
         // UNSUBACK has no code for a quota.
         let codes = vec![ReasonCode::ImplementationSpecificError; filters.len()];

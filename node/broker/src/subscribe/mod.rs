@@ -13,6 +13,7 @@ pub mod filters;
 pub mod index;
 mod initial_presence;
 pub mod overlap;
+mod pacing;
 pub mod presubscribe;
 mod quota;
 mod readers;
@@ -30,6 +31,7 @@ use state::{Added, Command, LogIndex, Outcome, Start, StoredOptions, Subscriptio
 use util::env;
 
 use self::index::IndexLock;
+use self::pacing::{FilterPacing, OwnedItems};
 use self::quota::CleanQuota;
 use self::sources::{Sources, shared_form};
 use self::sys::SysSubscribers;
@@ -39,6 +41,7 @@ use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate};
 use crate::node::LocalNode;
 use crate::observe::Observers;
+use crate::pacer::Pacer;
 use crate::quotas::QuotaEnforcer;
 
 /// Handles SUBSCRIBE and UNSUBSCRIBE, and keeps the routes of the cluster in step with the index.
@@ -51,6 +54,7 @@ pub struct Subscriptions {
     observers: Arc<Observers>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
+    pacing: FilterPacing,
     quota: CleanQuota,
     /// The subscribers of `$SYS` on this node.
     pub sys: SysSubscribers,
@@ -86,6 +90,7 @@ impl Subscriptions {
         observers: &Arc<Observers>,
         index: &Arc<IndexLock>,
         queues: &Arc<SessionQueues>,
+        pacer: &Arc<Pacer>,
         sources: Sources,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -97,6 +102,7 @@ impl Subscriptions {
             observers: observers.clone(),
             index: index.clone(),
             queues: queues.clone(),
+            pacing: FilterPacing { node: node.clone(), pacer: pacer.clone() },
             quota: CleanQuota::default(),
             sys: SysSubscribers::new(acl),
             sources,
@@ -104,6 +110,23 @@ impl Subscriptions {
     }
 
     pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        subscription_id: u32,
+        items: &[SubscribeItem<'_>],
+    ) {
+        let Some(cost) = self.pacing.cost(items.iter().map(|item| item.filter)) else {
+            return self.subscribe_with_lease(conn, packet_id, subscription_id, items);
+        };
+        let this = self.clone();
+        let owned = OwnedItems::new(items);
+        self.pacing.pace_request(conn, cost, owned.bytes(), move |conn| {
+            this.subscribe_with_lease(conn, packet_id, subscription_id, &owned.items());
+        });
+    }
+
+    fn subscribe_with_lease(
         self: &Arc<Self>,
         conn: &Arc<Conn>,
         packet_id: u16,
@@ -130,26 +153,15 @@ impl Subscriptions {
             }
             LeaseCheck::Wait => {}
         }
-        let owned: Vec<(Box<str>, StoredOptions)> =
-            items.iter().map(|i| (i.filter.into(), i.options)).collect();
-        let bytes =
-            owned.iter().map(|(filter, _)| filter.len() + size_of::<SubscribeItem<'_>>()).sum::<usize>();
-        let stream_offset = items.first().and_then(|item| item.stream_offset).map(Box::<str>::from);
-        let bytes = bytes + stream_offset.as_deref().map_or(0, str::len);
+        let owned = OwnedItems::new(items);
+        let bytes = owned.bytes();
         let (this, waiting) = (self.clone(), conn.clone());
         let resume = move |leased: bool| {
+            let items = owned.items();
             if leased {
-                let items: Vec<_> = owned
-                    .iter()
-                    .map(|(filter, options)| SubscribeItem {
-                        filter,
-                        options: *options,
-                        stream_offset: stream_offset.as_deref(),
-                    })
-                    .collect();
                 this.subscribe_now(&waiting, packet_id, subscription_id, &items);
             } else {
-                refuse_subscribe(&waiting, packet_id, ReasonCode::UnspecifiedError, owned.len());
+                refuse_subscribe(&waiting, packet_id, ReasonCode::UnspecifiedError, items.len());
             }
         };
         if check == LeaseCheck::Wait {

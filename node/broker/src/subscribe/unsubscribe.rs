@@ -9,13 +9,31 @@ use state::{Command, Outcome, QUEUE_PREFIX};
 use util::sharded::WriteGuard;
 
 use super::index::{RouteChange, SubscriberIndex, is_shared};
+use super::pacing::held_bytes;
 use super::sources::shared_form;
 use super::{Subscriptions, take_batch};
 use crate::lease::LeaseCheck;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
-        let filters: Vec<Box<str>> = filters.iter().map(|filter| self.as_subscribed(conn, filter)).collect();
+        let Some(cost) = self.pacing.cost(filters.iter().copied()) else {
+            return self.unsubscribe_with_lease(conn, packet_id, filters);
+        };
+        let this = self.clone();
+        let owned: Vec<Box<str>> = filters.iter().copied().map(Box::from).collect();
+        self.pacing.pace_request(conn, cost, held_bytes(filters.iter().copied()), move |conn| {
+            this.unsubscribe_with_lease(conn, packet_id, &owned);
+        });
+    }
+
+    fn unsubscribe_with_lease(
+        self: &Arc<Self>,
+        conn: &Arc<Conn>,
+        packet_id: u16,
+        filters: &[impl AsRef<str>],
+    ) {
+        let filters: Vec<Box<str>> =
+            filters.iter().map(|filter| self.as_subscribed(conn, filter.as_ref())).collect();
         // Only this node has to know that a clean session unsubscribed; but batches wait for the log.
         let is_local = !conn.is_persistent() && filters.len() <= FILTERS_AT_ONCE;
         match self.gate.check() {
@@ -120,11 +138,19 @@ impl Subscriptions {
 
     /// Drops a clean connection's subscriptions.
     pub(crate) fn remove_all(self: &Arc<Self>, conn: &Conn) {
-        let filters = self.index.write().take_filters(conn.id());
+        let mut filters = self.index.write().take_filters(conn.id());
         if filters.is_empty() {
             return self.quota.release_all(conn.id());
         }
-        self.remove_in_batches(conn.id(), filters);
+        let conn_id = conn.id();
+        let Some(cost) = self.pacing.cost(filters.iter().map(|filter| &**filter)) else {
+            return self.remove_in_batches(conn_id, filters);
+        };
+        // Groups must stop choosing this member now.
+        let shared = filters.extract_if(.., |filter| is_shared(filter)).collect();
+        self.remove_in_batches(conn_id, shared);
+        let this = self.clone();
+        self.pacing.pace(conn, cost, move || this.remove_in_batches(conn_id, filters));
     }
 
     fn remove_in_batches(self: &Arc<Self>, conn_id: u64, mut rest: Vec<Arc<str>>) {

@@ -16,9 +16,7 @@ async fn overlap(bench: &mut Bench, client: &mut Client, numbers: std::ops::Rang
         format!("+/+/+/{}", levels.join("/"))
     };
     let filters: Vec<String> = numbers.map(filter).collect();
-    let options = SubOptions::default();
-    let filters: Vec<_> = filters.iter().map(|filter| SubscribeFilter { filter, options }).collect();
-    client.send(&encoded(|out| encode::subscribe(out, Version::V5, 1, 0, &filters).expect("fits")));
+    client.send(&subscribe_packet(&filters));
     bench.settle().await;
     assert_eq!(client.take().len(), 1, "a SUBACK");
     bench.broker(A).subscriptions.clean_subscription_count(&client.conn)
@@ -179,6 +177,57 @@ async fn connects_and_disconnects_that_many_watch_are_paced() {
     bench.settle().await;
     assert_eq!(newcomer.take(), ["CONNACK 00"]);
     assert_eq!(watchers[0].take().len(), leavers.len() + 1);
+}
+
+fn subscribe_packet(filters: &[String]) -> Vec<u8> {
+    let options = SubOptions::default();
+    let filters: Vec<_> = filters.iter().map(|filter| SubscribeFilter { filter, options }).collect();
+    encoded(|out| encode::subscribe(out, Version::V5, 1, 0, &filters).expect("fits"))
+}
+
+/// The subscriptions that the commands in the proposer's queue add or remove.
+fn waiting_filters(bench: &Bench) -> usize {
+    let filters = |command: &Command| match command {
+        Command::RouteAdd { .. } | Command::RouteRemove { .. } => 1,
+        Command::Subscribe { subscriptions, .. } => subscriptions.len(),
+        Command::Unsubscribe { filters, .. } => filters.len(),
+        _ => 0,
+    };
+    bench.waiting(A).iter().map(filters).sum()
+}
+
+#[tokio::test]
+async fn changes_of_many_subscriptions_wait_for_their_turn_in_order() {
+    let filters: Vec<String> = (0..10).map(|n| format!("own/{n}")).collect();
+    let fill_window =
+        |bench: &Bench| (0..CROWD_WINDOW).for_each(|_| publish_as_operator(bench, "all", "filler"));
+    let mut bench = Bench::without_network(1).await;
+    let _crowd = crowd(&mut bench).await;
+    for (name, expiry_s) in [("clean", 0), ("persistent", KEPT)] {
+        let mut fleet = bench.client(A, name, expiry_s).await;
+        let mut bystander = bench.client(A, &format!("{name}-bystander"), expiry_s).await;
+        fill_window(&bench);
+        fleet.send(&subscribe_packet(&filters));
+        fleet.unsubscribe("own/0");
+        bystander.subscribe(name, Q0);
+        assert_eq!(waiting_filters(&bench), 1, "{name}");
+
+        let mut answers = Vec::new();
+        for _ in 0..3 {
+            bench.settle().await;
+            answers.extend(fleet.take());
+        }
+        let clean = bench.broker(A).subscriptions.clean_subscription_count(&fleet.conn);
+        let persistent = bench.broker(A).state().sessions().subscriptions(name).len();
+        assert_eq!((answers.len(), clean + persistent), (2, 9), "{name}: {answers:?}");
+
+        fill_window(&bench);
+        let before = bench.broker(A).subscriptions.local_filters();
+        fleet.lose();
+        assert_eq!(bench.broker(A).subscriptions.local_filters(), before);
+        bench.settle().await;
+        assert_eq!(bench.broker(A).subscriptions.local_filters(), before - clean);
+    }
 }
 
 /// A payload that fills the window of a saturated log.

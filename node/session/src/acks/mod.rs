@@ -205,10 +205,10 @@ impl Acks<'_> {
         self.conn.out.lock().receiving().begin_request(filters, self.conn.limits().requests_max)
     }
 
-    /// As [`begin_request`](Self::begin_request), for a SUBSCRIBE or UNSUBSCRIBE.
-    pub(super) fn begin_subscription(self, filters: usize) -> bool {
+    /// Counts an unanswered SUBSCRIBE or UNSUBSCRIBE.
+    pub(super) fn begin_subscription(self, filters: usize) {
         self.conn.out.lock().receiving().subscriptions += 1;
-        self.begin_request(filters)
+        self.begin_request(filters);
     }
 
     /// Answers a request with this many filters. The answer is as long as the request. A client that does not

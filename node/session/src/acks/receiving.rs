@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use accounting::Reservation;
 use mqtt::ReasonCode;
 use state::QuotaExceeded;
 
@@ -71,6 +72,8 @@ pub(crate) struct Receiving {
     publish_waits: bool,
     /// A SUBSCRIBE or UNSUBSCRIBE waits until the publishes before it are settled.
     pub subscription_waits: bool,
+    /// The memory of a request that waits for its owner's turn at the log.
+    pub held_request: Option<Box<Reservation>>,
 }
 
 impl Receiving {
@@ -80,6 +83,7 @@ impl Receiving {
             && self.refusal.is_none()
             && self.requests == 0
             && !self.subscription_waits
+            && self.held_request.is_none()
     }
 
     /// Returns the packets that were deferred, if this was the last unanswered subscription.
@@ -116,6 +120,7 @@ impl Receiving {
         self.requests >= requests_max
             || (self.publish_waits && self.subscriptions > 0)
             || self.subscription_waits
+            || self.held_request.is_some()
             || window.is_some_and(|window| self.pending.len() >= usize::from(window))
     }
 

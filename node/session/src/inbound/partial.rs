@@ -26,11 +26,15 @@ pub(super) struct Partial {
 }
 
 impl Partial {
-    /// Call this once its first packet is processed, which may have left the message waiting in the publisher's order.
+    /// Call this once its first packet is processed, which may have left a publish or a request waiting.
     pub fn pass_overdraft(&mut self, conn: &Conn) {
-        if let Some(charge) = self.charge.as_mut().filter(|charge| charge.reservation.has_overdraft())
-            && let Some(order) = conn.publish_order().lock().as_mut()
-        {
+        let Some(charge) = self.charge.as_mut().filter(|charge| charge.reservation.has_overdraft()) else {
+            return;
+        };
+        if let Some(request) = conn.out.lock().try_receiving_mut().and_then(|it| it.held_request.as_mut()) {
+            return charge.reservation.pass_overdraft(request);
+        }
+        if let Some(order) = conn.publish_order().lock().as_mut() {
             order.inherit_overdraft(&mut charge.reservation);
         }
     }
