@@ -1,4 +1,4 @@
-//! The HTTP API of a node that is cut off, and has missed a purge and a revocation.
+//! The HTTP API after a purge or a revocation that a node or a request has missed.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
+use cluster_tests::mqtt::{Client, Options};
 use cluster_tests::wait::eventually;
 use serde_json::json;
 
@@ -91,4 +92,30 @@ fn it_accepts_an_api_key_only_for_what_a_viewer_may_see() {
     cluster.links().heal();
     cluster.node(cut).wait_ready();
     assert_eq!(status(cut_api, "POST", "apikeys", &new_key), 401);
+}
+
+#[test]
+fn a_bulk_kick_stops_when_its_key_is_revoked() {
+    let cluster = Cluster::start(1);
+    let api = cluster.api(1);
+    let admin = |name: &str| json!({ "name": name, "role": "admin" }).to_string();
+    let root = http::json(http::post(api, "/api/v1/apikeys", &admin("root")));
+    let root = root["secret"].as_str().expect("a secret");
+    let leaked = http::json(http::request_with_key(root, "POST", api, "/api/v1/apikeys", &admin("leaked")));
+    let leaked = leaked["secret"].as_str().expect("a secret");
+    let connect =
+        |n| Client::connect(cluster.mqtt(1), &Options::v5(&format!("device-{n}"))).expect("connects");
+    let mut clients: Vec<Client> = (0..10).map(connect).collect();
+    let mut connected = || clients.iter_mut().filter_map(|client| client.ping().ok()).count();
+    let kick = json!({ "filter": { "like": "device" }, "keep_session": true, "rate_per_s": 1 }).to_string();
+    thread::scope(|scope| {
+        let kicking =
+            scope.spawn(|| http::request_with_key(leaked, "POST", api, "/api/v1/clients/kick", &kick));
+        eventually("a client is kicked", SOON, || (connected() < 10).then_some(()));
+        http::json(http::request_with_key(root, "DELETE", api, "/api/v1/apikeys/leaked", ""));
+        let spared = connected();
+        assert_eq!(kicking.join().expect("no panic").expect("a response").0, 401);
+        // One kick may have been in flight.
+        assert!(connected() + 1 >= spared);
+    });
 }

@@ -19,6 +19,7 @@ use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::clients::{ClientFilter, KickRequest, Kicked};
 use crate::error::ApiError;
+use crate::guard::is_still_admitted;
 use crate::inquiry::{Question, ask};
 use crate::members::{member_of, wait_committed};
 use crate::request::{Body, Path, Query, Reply, check_bounds, run_to_completion};
@@ -128,7 +129,7 @@ pub async fn some(
     request.filter = confined(request.filter, &view);
     check_bounds("rate_per_s", &request.rate_per_s, &KICK_RATES)?;
     run_to_completion(async move {
-        let ended = end_clients(&node, &request).await.map(|kicked| view.show(kicked));
+        let ended = end_clients(&node, &caller, &request).await.map(|kicked| view.show(kicked));
         if request.dry_run {
             return ended;
         }
@@ -139,7 +140,7 @@ pub async fn some(
     .await
 }
 
-async fn end_clients(node: &Arc<Node>, request: &KickRequest) -> Result<Kicked, ApiError> {
+async fn end_clients(node: &Arc<Node>, caller: &Caller, request: &KickRequest) -> Result<Kicked, ApiError> {
     let limit = KICKED_MAX.min(KICKED_WITHIN_S * request.rate_per_s as usize);
     let mut filter = request.filter.clone();
     if request.keep_session {
@@ -153,6 +154,11 @@ async fn end_clients(node: &Arc<Node>, request: &KickRequest) -> Result<Kicked, 
         for (n, client) in page.clients.iter().enumerate() {
             let due = Duration::from_secs(n as u64) / request.rate_per_s;
             tokio::time::sleep_until(began + due).await;
+            // Closing only a connection bypasses the log, which would check the credential.
+            if !is_still_admitted(node, caller) {
+                let what = format!("the credential expired or was revoked after {n} clients were kicked");
+                return Err(ApiError::new(ErrorKind::Unauthenticated, what));
+            }
             let (node, id, listed) = (node.clone(), client.id.clone(), Some(client.incarnation));
             let kick = async move { end_client(&node, &id, listed, keep_session).await };
             kicks.push(env::spawn(broker::inherit_credential(kick)));
