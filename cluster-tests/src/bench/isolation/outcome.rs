@@ -19,14 +19,13 @@ const ACCOUNT_TOLERANCE: f64 = 0.2;
 /// A smaller growth is mostly the allocator's free pages, so the account is not compared with it.
 const GROWTH_MIN_BYTES: u64 = MEMORY_LIMIT_BYTES / 4;
 
+/// A failure is reported and shrunk by the first of these that it violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Oracle {
     /// No node dies.
     Alive,
     /// Anonymous memory stays below the node's limit.
     Memory,
-    /// At a node's peak, its account is within 20 % of that memory's growth.
-    Account,
     /// There is no election, and no node loses its lease.
     Stable,
     /// The bystander is never refused or disconnected.
@@ -37,6 +36,8 @@ pub enum Oracle {
     Prompt,
     /// Afterwards each node restarts within its limit, one of them behind the leader's snapshot.
     Restart,
+    /// At a node's peak, its account is within 20 % of that memory's growth.
+    Account,
 }
 
 impl Display for Oracle {
