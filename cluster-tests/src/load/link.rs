@@ -229,6 +229,10 @@ impl Frames {
                 [BINARY] | [BINARY, 126] | [BINARY, 126, _] => continue,
                 [BINARY, length @ ..=125] => length.into(),
                 [BINARY, 126, high, low] => u16::from_be_bytes([high, low]).into(),
+                [BINARY, 127, ref length @ ..] => match length.try_into() {
+                    Ok(length) => u64::from_be_bytes(length) as usize,
+                    Err(_) => continue,
+                },
                 _ => return Err(io::Error::other(format!("the broker sent a frame {:x?}", self.header))),
             };
             self.header.clear();
@@ -256,7 +260,8 @@ mod tests {
 
     #[test]
     fn frames_of_the_broker_may_arrive_in_pieces() {
-        let sent = [&[BINARY, 3, 1, 2, 3, BINARY, 126, 0, 200][..], &[9; 200]].concat();
+        let long = [BINARY, 127, 0, 0, 0, 0, 0, 0, 0, 2, 9, 9];
+        let sent = [&[BINARY, 3, 1, 2, 3, BINARY, 126, 0, 198][..], &[9; 198], &long].concat();
         for size in 1..sent.len() {
             let (mut frames, mut received) = (Frames::default(), Vec::new());
             for piece in sent.chunks(size) {
