@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use accounting::{FairQueue, Owner};
+use accounting::{Category, Class, FairQueue, Owner};
 use parking_lot::Mutex;
 use session::Conn;
 use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX};
@@ -15,6 +15,7 @@ use state::{Claim, Command, Incarnation, Release, WillFate};
 
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
+use crate::node::log::Log;
 use crate::subscribe::index::IndexLock;
 
 /// A command with a smaller fan-out needs no permit: a full pack of them stays below [`FAN_OUT_MAX`].
@@ -85,6 +86,8 @@ struct Window {
     waiting_bytes: HashMap<Owner, usize>,
     /// The IDs of the publishers in `waiting`.
     publishers: HashSet<u64>,
+    /// By client ID: the owner and the ID of its last connection that ended while its publishes waited.
+    departed: HashMap<Box<str>, (Owner, u64)>,
     is_resuming: bool,
     /// The owner whose waiter is being resumed, and may not have proposed its command yet.
     current: Option<Owner>,
@@ -157,12 +160,16 @@ impl Pacer {
         let will_bytes = claim.will.as_ref().map_or(0, |will| will.message.size_bytes());
         let bytes = if will_bytes < BYTES_EXEMPT { 0 } else { will_bytes };
         let cost = Cost { bytes, ..Cost::of_fan_out(fan_out) };
+        if let Some(owner) = self.departed_owner(&claim.client) {
+            return Some((owner, cost));
+        }
         (!cost.is_exempt()).then(|| (Owner::of_client(claim.user(), &claim.client), cost))
     }
 
     /// The owner and the cost of a release, if it needs a permit.
     pub(crate) fn cost_of_release(&self, release: &Release) -> Option<(Owner, Cost)> {
         let Release { client, will, expiry_s, .. } = release;
+        let has_waiting_publishes = self.departed_owner(client).is_some();
         let state = self.node.state();
         let cost = Cost::of_fan_out(state.release_fan_out(client, |topic| self.index.read().fan_out(topic)));
         // A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded
@@ -172,11 +179,57 @@ impl Pacer {
             (*will == WillFate::Discard && sessions.has_will(client))
                 || expiry_s.is_some_and(|new| sessions.client(client).is_some_and(|old| old.expiry_s != new))
         };
-        if cost.is_exempt() || is_urgent() {
+        if (cost.is_exempt() && !has_waiting_publishes) || is_urgent() {
             return None;
         }
         let user = sessions.user(client).map(Arc::<str>::from);
         Some((Owner::of_client(user.as_ref(), client), cost))
+    }
+
+    fn departed_owner(&self, client: &str) -> Option<Owner> {
+        self.window.lock().departed.get(client).map(|(owner, _)| owner.clone())
+    }
+
+    /// Calls `propose` for the `bytes` of publishes that a closed connection has left, in its owner's turn. Its release
+    /// and the client's next claim on this node stay behind them.
+    pub(crate) fn pace_departure(
+        self: &Arc<Self>,
+        conn: &Conn,
+        bytes: usize,
+        propose: impl FnOnce() + Send + 'static,
+    ) {
+        let usage = self.node.memory.usage();
+        // Backpressure cannot slow clients that close without waiting, so beyond this the proposer has to refuse.
+        if usage.of(Category::Inbound) > usage.max_budget(Class::Buffer) || self.node.is_stopping() {
+            return propose();
+        }
+        let owner = owner_of(conn);
+        let conn_id = conn.id();
+        let client = Box::<str>::from(conn.client());
+        self.window.lock().departed.insert(client.clone(), (owner.clone(), conn_id));
+        let this = self.clone();
+        self.pace_batch(owner, Cost { fan_out: 0, bytes }, move || {
+            propose();
+            let mut window = this.window.lock();
+            if window.departed.get(&client).is_some_and(|(_, id)| *id == conn_id) {
+                window.departed.remove(&client);
+            }
+        });
+    }
+
+    /// As [`Self::pace`], for any number of commands.
+    pub(crate) fn pace_batch(
+        self: &Arc<Self>,
+        owner: Owner,
+        cost: Cost,
+        propose: impl FnOnce() + Send + 'static,
+    ) {
+        let node = self.node.clone();
+        self.pace(owner, cost, move |permit| {
+            propose();
+            // A node's commands are applied in order.
+            node.log.propose(Log::no_op(), Box::new(move |_| drop(permit)));
+        });
     }
 
     /// Calls `propose` when the release may go to the log.
@@ -248,7 +301,9 @@ impl Pacer {
 
     fn has_room(&self, window: &Window) -> bool {
         let Cost { fan_out, bytes } = window.in_flight;
-        fan_out < FAN_OUT_MAX && (bytes < BYTES_MIN || !self.node.log.is_saturated())
+        // The end of the epoch would discard what still waits.
+        let has_bytes = bytes < BYTES_MIN || self.node.is_stopping() || !self.node.log.is_saturated();
+        fan_out < FAN_OUT_MAX && has_bytes
     }
 
     fn is_open(&self, window: &Window) -> bool {

@@ -150,8 +150,9 @@ impl PublishOrder {
         self.awaits_turn = true;
     }
 
-    pub fn awaits_turn(&self) -> bool {
-        self.awaits_turn
+    /// The size of the held publishes, if they wait for their owner's turn.
+    pub fn bytes_awaiting_turn(&self) -> Option<usize> {
+        self.awaits_turn.then_some(self.held_bytes)
     }
 
     fn under_way(&self) -> usize {

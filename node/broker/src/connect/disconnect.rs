@@ -58,18 +58,7 @@ impl DisconnectHandler {
     /// Called once when an accepted connection has ended.
     pub(crate) fn ended(&self, conn: &Arc<Conn>, why: Ended) {
         let Some((client, incarnation)) = conn.claim() else { return };
-        let has_disconnected = matches!(why, Ended::Disconnect { .. });
-        // After a takeover they would follow the will, and what the new connection has published.
-        if why != Ended::Closed(Cause::TakenOver) {
-            self.publisher.expedite_held(conn);
-        }
-        let mut lost = 0;
-        match conn.publish_order().lock().as_mut() {
-            Some(order) if has_disconnected => order.disconnect(),
-            Some(order) => lost = order.connection_lost(),
-            None => {}
-        }
-        (0..lost).for_each(|_| conn.context().service.publish_dropped(conn));
+        self.publisher.connection_ended(conn, why);
         self.node.clients.leave(conn);
         self.events.disconnected(conn, why);
         if let Some((count, newest)) = conn.deliveries().unsent() {

@@ -10,6 +10,7 @@ mod acknowledge;
 mod admit;
 mod births;
 pub mod delayed;
+mod departure;
 mod direct;
 mod explain;
 mod logged;
@@ -123,7 +124,7 @@ enum Turn {
     Awaited,
     /// Its next publish gets a permit ahead of other connections.
     Granted,
-    /// It is ending.
+    /// It has ended, and has a permit for the size of all its publishes.
     Last,
 }
 
@@ -410,14 +411,6 @@ impl Publisher {
     /// Sends held publishes until one has to wait.
     fn drain_held(self: &Arc<Self>, conn: &Arc<Conn>) {
         self.resume_held(conn, Turn::Awaited);
-    }
-
-    /// Proposes the publishes that an ending connection holds only because of their size. Its end would discard some, and
-    /// its will or the client's next connection would overtake the others.
-    pub(crate) fn expedite_held(self: &Arc<Self>, conn: &Arc<Conn>) {
-        if conn.publish_order().lock().as_deref().is_some_and(PublishOrder::awaits_turn) {
-            self.resume_held(conn, Turn::Last);
-        }
     }
 
     /// `None`: the caller must hold the publish, and is resumed in its turn.

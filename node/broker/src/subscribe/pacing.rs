@@ -7,7 +7,6 @@ use state::StoredOptions;
 
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
-use crate::node::log::Log;
 use crate::pacer::{Cost, Pacer};
 
 /// What a filter that waits takes besides its text, in bytes.
@@ -57,17 +56,7 @@ impl FilterPacing {
         (!cost.is_exempt() && self.node.may_acknowledge()).then_some(cost)
     }
 
-    /// Runs `change` in the turn of the connection's owner.
-    pub(super) fn pace(&self, conn: &Conn, cost: Cost, change: impl FnOnce() + Send + 'static) {
-        let node = self.node.clone();
-        self.pacer.pace(owner_of(conn), cost, move |permit| {
-            change();
-            // This is applied after the commands of the change, however many it has.
-            node.log.propose(Log::no_op(), Box::new(move |_| drop(permit)));
-        });
-    }
-
-    /// As [`Self::pace`], for a client's request that holds `bytes`. The client's later packets wait behind it.
+    /// Serves a request that holds `bytes` in its owner's turn. The client's later packets wait behind it.
     pub(super) fn pace_request(
         &self,
         conn: &Arc<Conn>,
@@ -77,7 +66,7 @@ impl FilterPacing {
     ) {
         conn.backpressure().hold_request(bytes);
         let waiting = conn.clone();
-        self.pace(conn, cost, move || {
+        self.pacer.pace_batch(owner_of(conn), cost, move || {
             if !waiting.is_closing() {
                 serve(&waiting);
             }

@@ -13,6 +13,7 @@ use super::pacing::held_bytes;
 use super::sources::shared_form;
 use super::{Subscriptions, take_batch};
 use crate::lease::LeaseCheck;
+use crate::node::clients::owner_of;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
@@ -150,7 +151,7 @@ impl Subscriptions {
         let shared = filters.extract_if(.., |filter| is_shared(filter)).collect();
         self.remove_in_batches(conn_id, shared);
         let this = self.clone();
-        self.pacing.pace(conn, cost, move || this.remove_in_batches(conn_id, filters));
+        self.pacing.pacer.pace_batch(owner_of(conn), cost, move || this.remove_in_batches(conn_id, filters));
     }
 
     fn remove_in_batches(self: &Arc<Self>, conn_id: u64, mut rest: Vec<Arc<str>>) {

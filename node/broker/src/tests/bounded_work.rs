@@ -301,15 +301,34 @@ async fn many_small_publishes_cannot_fill_the_proposers_queue() {
 }
 
 #[tokio::test]
-async fn a_publish_that_waits_for_its_turn_survives_its_connection() {
-    let mut bench = Bench::without_network(1).await;
-    let (mut first, mut second) = (bench.client(A, "first", 0).await, bench.client(A, "second", 0).await);
-    bench.saturate(A);
-    first.retain("first", &picture("first"), Q1);
-    second.retain("second", &picture("second"), Q0);
-    assert_eq!(waiting_names(&bench), ["first"]);
-    second.lose();
-    assert_eq!(waiting_names(&bench), ["first", "second"]);
+async fn the_publishes_of_a_closed_connection_keep_their_turn_and_precede_its_successor() {
+    for (qos, disconnects) in [(Q0, false), (Q0, true), (Q1, false), (Q1, true)] {
+        let mut bench = Bench::without_network(1).await;
+        let mut other = bench.client(A, "other", 0).await;
+        let mut camera = bench.client(A, "camera", 0).await;
+        let before = bench.commands().count();
+        bench.saturate(A);
+        other.retain("other", &picture("other"), Q1);
+        camera.retain("picture", &picture("picture"), qos);
+        camera.retain("second", &picture("second"), qos);
+        if disconnects {
+            camera.send(&[0xe0, 0]);
+        }
+        camera.lose();
+        let mut next = bench.dial(A, &Connect { client_id: "camera", ..Connect::new(Version::V5) });
+        assert_eq!(bench.waiting(A).len(), 1);
+
+        bench.settle().await;
+        let name = |command: &Command| match command {
+            Command::Release(_) => Some("release".to_owned()),
+            Command::Claim(_) => Some("claim".to_owned()),
+            _ => Some(command.published()?.topic.to_string()),
+        };
+        let applied: Vec<_> = bench.commands().skip(before).filter_map(name).collect();
+        assert_eq!(applied, ["other", "picture", "second", "release", "claim"], "{qos:?} {disconnects}");
+        assert!(bench.broker(A).state().retained().get("second").is_some());
+        assert_eq!(next.take(), ["CONNACK 00"]);
+    }
 }
 
 #[tokio::test]
