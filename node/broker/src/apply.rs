@@ -412,7 +412,7 @@ fn others_wait_for(command: &Command) -> bool {
             report.results.iter().any(|(_, result)| matches!(result, JobResult::DoneLate { .. }))
         }
         Command::WorkQueue(_) => true,
-        Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. }),
+        Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. } | DelayedChange::Deliver { .. }),
         // It may be part of any of them.
         Command::Part { last, .. } => *last,
         _ => command.published().is_some_and(|message| message.retain),

@@ -156,7 +156,7 @@ impl Broker {
         let consumers = Consumers::new(&node, &backlogs);
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
-        let delayed = DelayedMessages::new(&node, &acl, &observers, config.delayed);
+        let delayed = DelayedMessages::new(&node, &index, &acl, &observers, config.delayed);
         let pacer = Pacer::new(&node, &index);
         let publisher = Publisher::new(
             &node,

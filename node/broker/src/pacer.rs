@@ -10,7 +10,7 @@ use std::sync::Arc;
 use accounting::{Category, Class, FairQueue, Owner};
 use parking_lot::Mutex;
 use session::Conn;
-use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX};
+use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX, weighted_fan_out};
 use state::{Claim, Command, Incarnation, Release, WillFate};
 
 use crate::node::LocalNode;
@@ -145,13 +145,18 @@ impl Pacer {
     /// The cost of a logged publish of this size.
     #[inline]
     pub(crate) fn cost_of_publish(&self, fan_out: usize, bytes: usize) -> Cost {
+        self.cost(weighted_fan_out(fan_out, bytes), bytes)
+    }
+
+    #[inline]
+    fn cost(&self, fan_out: usize, bytes: usize) -> Cost {
         let is_exempt = bytes < BYTES_EXEMPT && self.node.log.congestion() < CONGESTION_EXEMPT;
         Cost { bytes: if is_exempt { 0 } else { bytes + COMMAND_BYTES }, ..Cost::of_fan_out(fan_out) }
     }
 
     /// The cost of adding or removing `count` subscriptions, whose filters have `bytes` together.
     pub(crate) fn cost_of_filters(&self, count: usize, bytes: usize) -> Cost {
-        self.cost_of_publish(count * FILTER_FAN_OUT, bytes)
+        self.cost(count * FILTER_FAN_OUT, bytes)
     }
 
     /// The owner and the cost of a login, if it needs a permit.

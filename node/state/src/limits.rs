@@ -306,9 +306,19 @@ pub const FOLLOWED_SUBSCRIPTIONS_PER_STEP: usize = FOLLOWED_PER_STEP * GROUP_SUB
 /// Most expired bans that one `Tick` removes.
 pub const BANS_LIFTED_PER_TICK: usize = 1024;
 
-/// The [fan-out](crate::PublishMatch::fan_out) of the commands that a node has in flight to the log, of one sweep, and of
-/// the delayed messages of one command. The last publish or session may exceed it.
+/// The [fan-out](crate::PublishMatch::fan_out) of the commands that a node has in flight to the log, and of one sweep.
+/// The last publish or session may exceed it.
 pub const FAN_OUT_MAX: usize = 32_768;
+/// What choosing and serving a member of a shared subscription costs, in deliveries.
+pub(crate) const GROUP_FAN_OUT: usize = 4;
+/// Writing this many bytes to a socket costs about as much as a small delivery.
+const BYTES_PER_DELIVERY: usize = 4 << 10;
+
+/// The fan-out of a message of this size, in small deliveries.
+#[inline]
+pub const fn weighted_fan_out(fan_out: usize, bytes: usize) -> usize {
+    fan_out * (1 + bytes / BYTES_PER_DELIVERY)
+}
 /// A search of so many steps in the topic index takes about as long as a delivery.
 pub const STEPS_PER_DELIVERY: usize = 16;
 

@@ -7,7 +7,7 @@ use auth::{Ask, Effect, Membership, Subject};
 use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::Conn;
-use state::limits::DelayPolicy;
+use state::limits::{DelayPolicy, FAN_OUT_MAX, weighted_fan_out};
 use state::{Command, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule, Sender};
 use tokio::sync::oneshot;
 
@@ -18,9 +18,12 @@ use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
 use crate::observe::audit::Refusal;
+use crate::subscribe::index::IndexLock;
 
 /// Messages that one command publishes. The rules are asked for each of them before.
 const DELIVERED_MAX: usize = 256;
+/// The fan-out of one command. Such commands follow each other without a pause, and a request waits for one at each step.
+pub(crate) const BATCH_FAN_OUT_MAX: usize = FAN_OUT_MAX / 8;
 
 /// Why a message cannot be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +54,7 @@ pub(crate) fn final_topic(name: &str) -> &str {
 /// Admits delayed messages, and publishes them when they are due.
 pub struct DelayedMessages {
     node: Arc<LocalNode>,
+    index: Arc<IndexLock>,
     acl: Arc<Acl>,
     observers: Arc<Observers>,
     policy: DelayPolicy,
@@ -59,11 +63,18 @@ pub struct DelayedMessages {
 impl DelayedMessages {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
+        index: &Arc<IndexLock>,
         acl: &Arc<Acl>,
         observers: &Arc<Observers>,
         policy: DelayPolicy,
     ) -> Arc<Self> {
-        Arc::new(Self { node: node.clone(), acl: acl.clone(), observers: observers.clone(), policy })
+        Arc::new(Self {
+            node: node.clone(),
+            index: index.clone(),
+            acl: acl.clone(),
+            observers: observers.clone(),
+            policy,
+        })
     }
 
     /// Checks whether a message on this topic can be delayed, if the topic asks for that.
@@ -161,10 +172,13 @@ impl DelayedMessages {
         let (mut due, mut forbidden, mut fan_out) = (Vec::new(), Vec::new(), 0);
         for (id, delayed) in all {
             // The rest goes into the next command, so that others get their turn.
-            if fan_out >= state::limits::FAN_OUT_MAX {
+            if fan_out >= BATCH_FAN_OUT_MAX {
                 break;
             }
-            fan_out += self.node.state().routing().fan_out(&delayed.message.topic);
+            let topic = &*delayed.message.topic;
+            let replicated = self.node.state().routing().fan_out(topic);
+            fan_out +=
+                weighted_fan_out(replicated + self.index.read().fan_out(topic), delayed.message.size_bytes());
             match self.revocation_reason(&delayed, &policy) {
                 None => due.push(id),
                 Some(reason) => {
@@ -173,11 +187,22 @@ impl DelayedMessages {
                 }
             }
         }
-        Some(self.node.log.propose_with_signal(Command::Delayed(DelayedChange::Deliver {
-            rules,
-            due,
-            forbidden,
-        })))
+        let command = Command::Delayed(DelayedChange::Deliver { rules, due, forbidden });
+        if fan_out < BATCH_FAN_OUT_MAX {
+            return Some(self.node.log.propose_with_signal(command));
+        }
+        // The nodes with the subscribers do most of the work. If the leader outran them, they would lose their leases.
+        let (done, ended) = oneshot::channel();
+        let node = self.node.clone();
+        self.node.log.propose(
+            command,
+            Box::new(move |result| {
+                if let Ok(applied) = result {
+                    node.log.when_applied_everywhere(applied.at.index, move |_| drop(done));
+                }
+            }),
+        );
+        Some(ended)
     }
 
     /// Why the client of a delayed message may not publish it now; `None`: it may.

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use auth::{Banned, Rules};
-use state::limits::DelayPolicy;
+use state::limits::{DelayPolicy, weighted_fan_out};
 use state::{Change, DelayedChange, Outcome, Unchanged};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::bench::DELAYED_MAX;
 use super::*;
 use crate::leader::TICK_MS;
+use crate::publish::delayed::BATCH_FAN_OUT_MAX;
 
 const SECOND_MS: u64 = 1_000;
 /// A node's estimate of the clock is ahead of the last tick by less than this, seconds.
@@ -56,6 +58,30 @@ async fn a_delayed_message_arrives_once_and_not_before_its_time() {
         assert!(got.len() == 1 && got[0].contains("PUBLISH") && got[0].contains(" t"), "{got:?}");
         assert_eq!(waiting(&bench), 0);
     }
+}
+
+#[tokio::test]
+async fn an_expensive_batch_ends_early_and_waits_for_every_node() {
+    let mut bench = Bench::without_network(2).await;
+    let payload = "x".repeat(64 << 10);
+    let mut subscribers = Vec::new();
+    while weighted_fan_out(subscribers.len(), payload.len()) < BATCH_FAN_OUT_MAX {
+        subscribers.push(bench.subscriber(A, &subscribers.len().to_string(), 0, "t", Q0).await);
+    }
+    let mut publisher = bench.client(A, "publisher", 0).await;
+    (0..2).for_each(|_| _ = publisher.publish("$delayed/1/t", &payload, Q1));
+    bench.settle().await;
+    bench.tick(A, 2 * AHEAD_S * SECOND_MS);
+    bench.settle().await;
+    assert_eq!(waiting(&bench), 2);
+
+    bench.node_mut(B).paused = true;
+    let mut done = bench.broker(A).delayed.publish_due().expect("both are due");
+    bench.settle().await;
+    assert_eq!(done.try_recv(), Err(TryRecvError::Empty));
+    bench.node_mut(B).paused = false;
+    bench.settle().await;
+    assert_eq!((done.try_recv(), waiting(&bench)), (Err(TryRecvError::Closed), 1));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use super::routing::RoutingView;
 use crate::Claim;
+use crate::limits::weighted_fan_out;
 use crate::sessions::Claimed;
 use crate::sessions::logins::user_of;
 use crate::sessions::presence::Presence;
@@ -36,7 +37,7 @@ impl RoutingView<'_> {
     fn claim_fan_out(self, claimed: &Claimed, clean_fan_out: &dyn Fn(&str) -> usize) -> usize {
         let of_will = claimed.will().map_or(0, |will| {
             let topic = &*will.message.topic;
-            self.fan_out(topic) + clean_fan_out(topic)
+            weighted_fan_out(self.fan_out(topic) + clean_fan_out(topic), will.message.size_bytes())
         });
         claimed.session().map_or(0, |session| session.subs.len()) + of_will
     }
