@@ -43,8 +43,10 @@ impl Cluster {
         }
         let Calendar { offsets_ms, agreed_offset_ms, has_agreed } = &mut self.calendar;
         offsets_ms.insert(epoch_id, offset_ms(wall_ms, clock_ms));
-        // The first node to report may be the one whose clock is wrong.
-        if 2 * offsets_ms.len() <= self.nodes.live_epochs().count() {
+        // The first node to report, or the last one that is up, may be the one whose clock is wrong. Only Raft knows the
+        // members, but each with a memory limit has a state budget until it is removed.
+        let members = self.nodes.live_epochs().count().max(self.state_budgets.len());
+        if 2 * offsets_ms.len() <= members {
             return;
         }
         let mut sorted: SmallVec<[i64; 8]> = offsets_ms.values().copied().collect();

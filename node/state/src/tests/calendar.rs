@@ -53,6 +53,22 @@ fn one_wrong_clock_of_three_has_no_effect() {
 }
 
 #[test]
+fn the_last_live_node_sets_the_date_only_once_the_others_are_removed() {
+    let mut rig = rig(&[0, 0, SKEW_MS]);
+    for node in 1..=3 {
+        rig.run(node, Command::StateBudget(crate::StateBudget { max: 1 << 30, current: 1 << 30 }));
+    }
+    for node in [1, 2] {
+        rig.down(3, node);
+        assert_eq!(stamp(&mut rig, 3, SKEW_MS), 0);
+    }
+    for node in [1, 2] {
+        rig.run(3, Command::Removed { node });
+    }
+    assert_eq!(stamp(&mut rig, 3, SKEW_MS), SKEW_MS);
+}
+
+#[test]
 fn a_clock_that_was_fast_during_the_upgrade_does_not_hold_timestamps_in_the_future() {
     let mut rig = Rig::at(release::V0_2).with_nodes(3);
     rig.run(1, declare("log", &["log"], false));
