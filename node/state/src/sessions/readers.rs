@@ -16,8 +16,10 @@ impl SessionsView<'_> {
         let session = self.sessions.session(client)?;
         let queued = session.queue.in_memory();
         let limits = self.cluster.queue_limits(origin).size();
-        let window = u64::from(session.receive_maximum());
-        let page = if self.cluster.pressure().memory { UNDER_PRESSURE } else { STREAM_PAGE };
+        let is_memory_short = self.cluster.pressure().memory;
+        // The client chooses its window, so that bounds nothing.
+        let window = if is_memory_short { 0 } else { u64::from(session.receive_maximum()) };
+        let page = if is_memory_short { UNDER_PRESSURE } else { STREAM_PAGE };
         let most = Size {
             messages: (window + 2 * page.messages).min(limits.messages / 2).max(1),
             bytes: (2 * STREAM_PAGE.bytes).min(limits.bytes / 2).max(1),

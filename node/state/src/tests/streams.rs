@@ -115,6 +115,23 @@ fn a_replaced_configuration_keeps_the_messages_and_a_removed_stream_frees_them()
 }
 
 #[test]
+fn under_memory_pressure_a_stalled_reader_gets_two_small_pages_whatever_its_window() {
+    let mut rig = rig();
+    rig.publish_all("chat/a", 0..200);
+    let (incarnation, _) = rig.claim(1, Claim { claimant: Claimant::client(u16::MAX), ..persistent("c") });
+    rig.subscribe(1, "c", incarnation, &[sub(READER, 1)]);
+    rig.run(1, Command::Pressure(Pressure { memory: true, ..Pressure::default() }));
+    let page = limits::UNDER_PRESSURE.messages;
+    for from in [0, page] {
+        assert_eq!(rig.state.stream_room("c", 1).map(|room| room.messages), Some(page));
+        assert_eq!(rig.run(1, read(&rig, from..from + page)), Outcome::Ok);
+    }
+    assert_eq!(rig.state.stream_room("c", 1), None);
+    rig.run(1, Command::Pressure(Pressure::default()));
+    assert!(rig.state.stream_room("c", 1).is_some());
+}
+
+#[test]
 fn the_number_of_streams_is_limited() {
     let mut rig = rig();
     for n in 1..limits::STREAMS_MAX {
