@@ -263,8 +263,10 @@ async fn large_publishes_take_turns_at_a_saturated_log_and_small_ones_overtake_t
 async fn owners_share_the_log_by_bytes_and_not_by_commands() {
     let mut bench = Bench::without_network(1).await;
     let (mut camera, mut sensor) = (bench.client(A, "camera", 0).await, bench.client(A, "sensor", 0).await);
+    let mut filler = bench.client(A, "filler", 0).await;
     bench.saturate(A);
-    (0..2).for_each(|_| _ = camera.retain("camera", &picture("picture"), Q1));
+    filler.retain("filler", &picture("filler"), Q1);
+    camera.retain("camera", &picture("picture"), Q1);
     let reading = format!("reading {}", "x".repeat(BYTES_MIN / 10));
     (0..3).for_each(|_| _ = sensor.retain("sensor", &reading, Q1));
 
