@@ -62,6 +62,14 @@ const texts: typeof en = {
       `${node} 与多数派失联，无法确认请求`,
       '请检查它到其他节点集群端口的网络，以及它的负载',
     ],
+    node_stalled: ({ node, value }) => [
+      `${node} 已停滞 ${Math.round(value ?? 0)} 秒`,
+      '请检查 node.data_dir 所在的卷，以及该节点的 CPU 负载',
+    ],
+    clock_skew: ({ node, value }) => [
+      `${node} 的时钟比其他节点${(value ?? 0) > 0 ? '快' : '慢'} ${Math.abs(value ?? 0).toFixed(1)} 秒`,
+      '请检查其时间同步，例如使用 `timedatectl` 或 `chronyc tracking`',
+    ],
     node_lags: ({ node, value }) => [
       `${node} 还有 ${value} 条 Raft 日志尚未应用`,
       '它可能刚刚启动、正在追赶，也可能过慢：请检查其 CPU 和磁盘',
