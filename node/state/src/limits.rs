@@ -208,6 +208,9 @@ pub const HANDED_OUT_MAX: usize = 1024;
 /// room, a command leaves the others to the next one.
 pub const STUCK_MAX: usize = 16;
 
+/// When one member of a shared subscription gains room, this many others are checked for each waiting message.
+pub(crate) const PROBES_MAX: usize = 64;
+
 /// How often a refused message of a shared subscription goes to another member. After that it is dropped, or
 /// it would go round for ever.
 pub const MOVES_MAX: u8 = 8;

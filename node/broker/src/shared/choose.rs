@@ -96,6 +96,30 @@ impl SharedSubscriptions {
         Some(Choice { member: member(at).clone(), group: (at < clean.len()).then_some(group), all_busy })
     }
 
+    /// The members here that have not declined a message, those with room for it last.
+    pub(super) fn remaining_members(
+        &self,
+        filter: &str,
+        online: &[Subscriber],
+        unable: &[u64],
+        qos: QoS,
+    ) -> Vec<Choice> {
+        let is_affine = self.strategy_of(filter).is_affine();
+        let index = self.index.read();
+        let (clean, group) = index.members(filter).map_or((&[][..], 0), |m| (m.subscribers, m.group));
+        let members = clean.iter().chain(online).enumerate();
+        let mut choices: Vec<_> = members
+            .filter(|(_, member)| !unable.contains(&member.conn.id()))
+            .map(|(at, member)| Choice {
+                member: member.clone(),
+                group: (at < clean.len()).then_some(group),
+                all_busy: !is_affine && member.conn.deliveries().room(member.options.qos.min(qos)) == 0,
+            })
+            .collect();
+        choices.sort_by_key(|choice| !choice.all_busy);
+        choices
+    }
+
     /// The persistent members that are online here and get a message of `qos` at QoS 0.
     pub(super) fn online_at_qos_0(&self, filter: &str, qos: QoS) -> SmallVec<[Subscriber; 4]> {
         let me = self.node.me;

@@ -47,6 +47,10 @@ impl Memory for CursorRef<'_> {
         self.turn(|turn| turn.next_turn(of))
     }
 
+    fn set_turn(&mut self, turn: u32) {
+        self.turn(|cursor| cursor.set_turn(turn));
+    }
+
     fn random(&mut self) -> u64 {
         env::random_u64()
     }

@@ -135,7 +135,17 @@ impl SharedSubscriptions {
         let fanout = Fanout::new(&self.dispatcher, publication);
         let mut unable: SmallVec<[u64; 4]> = except.into_iter().collect();
         let (mut why, mut may_defer) = (None, when_busy == WhenBusy::Defer);
-        while let Some(choice) = self.choose_member(share.filter, &online, &unable, publication) {
+        let mut remaining = None;
+        let mut next = |unable: &[u64]| {
+            // Each choice may visit all members, so choosing again after every refusal would take quadratic time.
+            const CHOICES_MAX: usize = 4;
+            if unable.len() < CHOICES_MAX {
+                return self.choose_member(share.filter, &online, unable, publication);
+            }
+            let list = || self.remaining_members(share.filter, &online, unable, publication.qos);
+            remaining.get_or_insert_with(list).pop()
+        };
+        while let Some(choice) = next(&unable) {
             let Choice { member, group, all_busy } = choice;
             // A message that a member with room has declined would block the head of the group's queue.
             may_defer &= all_busy;

@@ -198,3 +198,16 @@ async fn a_node_holds_as_much_as_the_queues_of_its_members_and_passes_on_the_res
     jobs.sort();
     assert_eq!(jobs, numbers(0..3));
 }
+
+#[tokio::test]
+async fn a_message_that_most_members_decline_reaches_the_one_that_takes_it() {
+    let (mut bench, mut publisher) = start(1).await;
+    let mut members = Vec::new();
+    for n in 0..20 {
+        members.push(join(&mut bench, A, &narrow(&n.to_string(), 0)).await);
+    }
+    let mut open = members.remove(10);
+    members.iter().for_each(|member| member.conn.close(session::Cause::Server, ReasonCode::ServerBusy));
+    (0..20).for_each(|n| _ = publisher.publish("t", &n.to_string(), Q0));
+    assert_eq!(open.take().len(), 20);
+}

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use mqtt::{Message, QoS};
 
 use crate::context::Context;
-use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, STUCK_MAX, UNDER_PRESSURE};
+use crate::limits::{ASSIGNED_IN_MEMORY, HANDED_OUT_MAX, MOVES_MAX, PROBES_MAX, STUCK_MAX, UNDER_PRESSURE};
 use crate::queues::{Entry, QueueContext, QueuedMessage, Queues};
 use crate::retained::Retained;
 use crate::routing::Routing;
@@ -61,11 +61,13 @@ struct Among<'a> {
     nodes: bool,
     /// Leave out this persistent member.
     except: Option<&'a str>,
+    /// The member whose room has changed. The others had none, so only [`PROBES_MAX`] of them are checked.
+    changed: Option<&'a str>,
 }
 
 impl Among<'_> {
-    const ALL: Self = Among { nodes: true, except: None };
-    const PERSISTENT: Self = Among { nodes: false, except: None };
+    const ALL: Self = Among { nodes: true, except: None, changed: None };
+    const PERSISTENT: Self = Among { nodes: false, ..Self::ALL };
 }
 
 /// Distributes logged messages among the members of shared subscriptions. It changes no membership.
@@ -118,7 +120,7 @@ impl<'a> Dispatcher<'a> {
         let (full, durable) = (Arc::clone(&group.full), group.is_durable());
         let queued_message = self.queues.hold_shared(message);
         // If the last persistent member has left since the proposal, the clean members' nodes keep the message.
-        let among = Among { nodes: !durable && self.cluster.returns_to_clean_members(), except: None };
+        let among = Among { nodes: !durable && self.cluster.returns_to_clean_members(), ..Among::ALL };
         if let Some(pick) = self.pick(&full, &queued_message, message, among) {
             self.give_and_wake(&full, &queued_message, message, moves, pick);
         } else if durable && message.qos > QoS::AtMostOnce {
@@ -154,7 +156,7 @@ impl<'a> Dispatcher<'a> {
 
     /// Stored messages have entered the group's queue.
     pub(crate) fn refilled(&mut self, full: &Arc<str>) {
-        self.hand_out(full, HANDED_OUT_MAX);
+        self.hand_out(full, HANDED_OUT_MAX, None);
     }
 
     /// Queues the message until a member has room.
@@ -200,7 +202,7 @@ impl<'a> Dispatcher<'a> {
             && stuck < STUCK_MAX
             && let Some(full) = self.shared.next_offer(client, last.as_deref())
         {
-            left -= self.hand_out(&full, left);
+            left -= self.hand_out(&full, left, self.cluster.bounds_member_probes().then_some(client));
             stuck += usize::from(self.shared.backlog(&full).is_some());
             last = Some(full);
         }
@@ -212,18 +214,19 @@ impl<'a> Dispatcher<'a> {
         let waits = |filter: &&str| self.shared.backlog(filter).is_some();
         let filters: Vec<Arc<str>> = session.shared_filters().filter(waits).map(Arc::from).collect();
         for filter in filters {
-            self.hand_out(&filter, HANDED_OUT_MAX);
+            self.hand_out(&filter, HANDED_OUT_MAX, None);
         }
     }
 
     /// Gives up to `most` waiting messages to persistent members with room; returns how many.
-    fn hand_out(&mut self, full: &Arc<str>, most: usize) -> usize {
+    fn hand_out(&mut self, full: &Arc<str>, most: usize, changed: Option<&str>) -> usize {
+        let among = Among { changed, ..Among::PERSISTENT };
         let mut receivers: Vec<Arc<str>> = Vec::new();
         let mut given = 0;
         for _ in 0..most {
             let Some(entry) = self.take_waiting(full) else { break };
             let Some(message) = entry.message().inline().cloned() else { continue };
-            let Some(pick) = self.pick(full, entry.message(), &message, Among::PERSISTENT) else {
+            let Some(pick) = self.pick(full, entry.message(), &message, among) else {
                 self.shared.wait_first(self.index, full, entry);
                 break;
             };
@@ -272,7 +275,7 @@ impl<'a> Dispatcher<'a> {
             }
         }
         for full in groups.into_iter().rev() {
-            self.hand_out(&full, HANDED_OUT_MAX);
+            self.hand_out(&full, HANDED_OUT_MAX, None);
         }
     }
 
@@ -281,7 +284,7 @@ impl<'a> Dispatcher<'a> {
     pub(crate) fn reassign_refused(&mut self, entry: Entry, refused_by: &str) {
         let Some(full) = entry.group().cloned() else { return };
         let moves = entry.moves().saturating_add(1);
-        let among = Among { nodes: true, except: Some(refused_by) };
+        let among = Among { except: Some(refused_by), ..Among::ALL };
         let queued_message = entry.message();
         let Some(message) = queued_message.inline().cloned() else { return };
         if moves > MOVES_MAX {
@@ -373,9 +376,14 @@ impl<'a> Dispatcher<'a> {
         let key = strategy.key(full, &message.borrow());
         let (before, mut draw) = (self.shared.turn(full), self.cx.random);
         let mut turn = before;
+        // An affine strategy must find the member of its key.
+        let changed = among.changed.filter(|_| group.members().len() > PROBES_MAX && !strategy.is_affine());
+        let changed = changed.and_then(|client| group.find(client).ok());
         let mut choice = |near: bool| {
+            let mut probes = 0..PROBES_MAX;
             choose(strategy, group.slots(), key, &mut (&mut turn, &mut draw), |at| {
-                (!near || self.is_near(group, at))
+                changed.is_none_or(|changed| at == changed || probes.next().is_some())
+                    && (!near || self.is_near(group, at))
                     && self.is_able(group, at, queued_message, message, strategy, among)
             })
         };

@@ -240,6 +240,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A member's acknowledgement does not check all other members of its shared subscription for room.
+    #[inline]
+    pub(crate) fn bounds_member_probes(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

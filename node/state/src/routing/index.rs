@@ -18,7 +18,7 @@ use super::subscribers::{Hit, Subscribers, hits};
 use crate::backlog::feeds::Feeds;
 use crate::cluster::nodes::EpochId;
 use crate::cow::PREFETCHED_KEYS_MAX;
-use crate::limits::{GROUP_FAN_OUT, STEPS_PER_DELIVERY};
+use crate::limits::STEPS_PER_DELIVERY;
 use crate::subscription::Sub;
 
 /// All that subscribes to one filter, by kind. Most filters have subscribers of one kind, which needs no
@@ -283,7 +283,7 @@ impl<'a> Matches<'a> {
         let of_entry = |entry: &Entry| {
             let (sessions, groups) = (entry.sessions(), entry.groups());
             sessions.map_or(0, Subscribers::active_len)
-                + groups.map_or(0, Groups::len) * GROUP_FAN_OUT
+                + groups.map_or(0, Groups::fan_out)
                 + entry.sinks().len()
                 // Parked sessions cost one append to the filter's feed.
                 + usize::from(sessions.is_some_and(|all| all.len() > all.active_len()))

@@ -60,18 +60,15 @@ fn round_robin(
     mut able: impl FnMut(usize) -> bool,
 ) -> Option<usize> {
     let of = u32::try_from(total(slots)).unwrap_or(u32::MAX);
-    let mut unable = None;
-    for _ in 0..of {
-        let slot = slot_at(weights(slots), u64::from(memory.next_turn(of)))?;
-        if unable == Some(slot) {
-            continue;
-        }
-        if able(slot) {
-            return Some(slot);
-        }
-        unable = Some(slot);
+    let turn = memory.next_turn(of);
+    let first = slot_at(weights(slots), turn.into())?;
+    if able(first) {
+        return Some(first);
     }
-    None
+    let found = (first + 1..slots.len()).chain(0..first).find(|slot| able(*slot));
+    // The slots in between lose their turns. If none is able, that is a whole round.
+    memory.set_turn(found.map_or(turn, |slot| ((total(&slots[..slot]) + 1) % u64::from(of)) as u32));
+    found
 }
 
 /// A number below `bound`; no value is likelier than another by more than 2⁻³².
@@ -102,9 +99,13 @@ fn by_hash(slots: &[Slot], key: u64, mut able: impl FnMut(usize) -> bool) -> Opt
     if able(first) {
         return Some(first);
     }
-    let mut others: Vec<_> = bids().filter(|(index, _)| *index != first).collect();
-    others.sort_by(|(_, a), (_, b)| a.cmp(b));
-    others.into_iter().map(|(index, _)| index).find(|index| able(*index))
+    let mut best: Option<(usize, Bid)> = None;
+    for (index, bid) in bids().filter(|(index, _)| *index != first) {
+        if best.as_ref().is_none_or(|(_, best)| bid.cmp(best).is_lt()) && able(index) {
+            best = Some((index, bid));
+        }
+    }
+    best.map(|(index, _)| index)
 }
 
 fn sticky(

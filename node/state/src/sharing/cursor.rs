@@ -8,6 +8,7 @@ use super::hash::mix;
 pub trait Memory {
     /// Returns the current turn in `0..of`, and advances it. `of` is at least 1.
     fn next_turn(&mut self, of: u32) -> u32;
+    fn set_turn(&mut self, turn: u32);
     fn random(&mut self) -> u64;
     /// The key of the slot that `Strategy::Sticky` stays with; 0: none.
     fn stuck(&mut self) -> u64;
@@ -26,6 +27,10 @@ impl GroupCursor {
         let turn = self.next % of.max(1);
         self.next = (turn + 1) % of.max(1);
         turn
+    }
+
+    pub fn set_turn(&mut self, turn: u32) {
+        self.next = turn;
     }
 
     pub fn stuck(&self) -> u64 {
@@ -56,6 +61,10 @@ impl SeededRandom {
 impl Memory for (&mut GroupCursor, &mut SeededRandom) {
     fn next_turn(&mut self, of: u32) -> u32 {
         self.0.next_turn(of)
+    }
+
+    fn set_turn(&mut self, turn: u32) {
+        self.0.set_turn(turn);
     }
 
     fn random(&mut self) -> u64 {

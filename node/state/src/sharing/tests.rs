@@ -282,3 +282,31 @@ proptest! {
         prop_assert_eq!(util::text::glob(&pattern, &text), naive(pattern.as_bytes(), text.as_bytes()));
     }
 }
+
+proptest! {
+    /// Earlier releases take one turn at a time, and replicas must agree with them.
+    #[test]
+    fn round_robin_skips_slots_as_if_turn_by_turn(
+        weights in prop::collection::vec(1..4_u32, 1..8),
+        able_sets in prop::collection::vec(any::<u8>(), 1..30),
+    ) {
+        let slots: Vec<_> = weights.iter().map(|weight| Slot { key: 1, weight: *weight }).collect();
+        let turns: Vec<_> = (0..slots.len()).flat_map(|at| vec![at; weights[at] as usize]).collect();
+        let (mut asked, mut cursor, of) = (Asked::default(), GroupCursor::default(), turns.len() as u32);
+        for set in able_sets {
+            let able = |at: usize| set >> at & 1 == 1;
+            let expected = (0..of).map(|_| turns[cursor.next_turn(of) as usize]).find(|at| able(*at));
+            prop_assert_eq!(asked.one(Strategy::RoundRobin, &slots, "", able), expected);
+            prop_assert_eq!(asked.turn, cursor);
+        }
+    }
+}
+
+/// With quadratic time, this takes an hour.
+#[test]
+fn the_only_able_member_of_a_huge_group_is_found() {
+    let slots: Vec<_> = (1..=500_000).map(|key| Slot { key, weight: 1 }).collect();
+    for strategy in [Strategy::RoundRobin, Strategy::Random, Strategy::HashTopic, Strategy::Sticky] {
+        assert_eq!(Asked::default().one(strategy, &slots, "", |at| at == 499_999), Some(499_999));
+    }
+}

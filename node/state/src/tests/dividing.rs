@@ -694,3 +694,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_member_that_gains_room_is_served_however_many_are_full() {
+    const MEMBERS: usize = 3 * crate::limits::PROBES_MAX;
+    for strategy in [Strategy::RoundRobin, Strategy::Local, Strategy::Random] {
+        let mut rig = with(1, by(strategy));
+        (0..MEMBERS).for_each(|n| _ = member(&mut rig, 1, &format!("{n:03}"), 1));
+        publish(&mut rig, 0..MEMBERS + 5, 1);
+        member(&mut rig, 1, "last", 3);
+        assert_eq!(held(&rig, "last"), [0, 1, 2].map(|n| (MEMBERS + n).to_string()), "{strategy:?}");
+    }
+}

@@ -3,10 +3,12 @@
 
 use super::routing::RoutingView;
 use crate::Claim;
-use crate::limits::weighted_fan_out;
+use crate::limits::{GROUP_FAN_OUT, weighted_fan_out};
+use crate::routing::shared::group::Group;
 use crate::sessions::Claimed;
 use crate::sessions::logins::user_of;
 use crate::sessions::presence::Presence;
+use crate::sessions::session::Session;
 
 impl RoutingView<'_> {
     pub(crate) fn release_fan_out(self, client: &str, clean_fan_out: impl Fn(&str) -> usize) -> usize {
@@ -39,6 +41,16 @@ impl RoutingView<'_> {
             let topic = &*will.message.topic;
             weighted_fan_out(self.fan_out(topic) + clean_fan_out(topic), will.message.size_bytes())
         });
-        claimed.session().map_or(0, |session| session.subs.len()) + of_will
+        claimed.session().map_or(0, |session| session.subs.len() + self.requeue_fan_out(session)) + of_will
+    }
+
+    /// What a session holds of shared subscriptions goes to other members.
+    fn requeue_fan_out(self, session: &Session) -> usize {
+        let queued = session.queue.len();
+        let groups = session.shared_filters().take(queued).filter_map(|full| self.routing.index.group(full));
+        match groups.map(Group::fan_out).sum::<usize>() {
+            0 => 0,
+            of_groups => of_groups + queued * GROUP_FAN_OUT,
+        }
     }
 }

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::NodeId;
 use crate::cluster::nodes::{EpochId, Nodes};
+use crate::limits::{GROUP_FAN_OUT, STEPS_PER_DELIVERY};
 use crate::sharing::{Slot, key_of, key_of_node};
 use crate::subscription::Sub;
 
@@ -79,7 +80,14 @@ impl Group {
             .map(|(epoch_id, slot)| (*epoch_id, slot.weight))
     }
 
-    fn find(&self, client: &str) -> Result<usize, usize> {
+    /// What choosing and serving a member may cost, in deliveries: all members are checked if none has room.
+    pub(crate) fn fan_out(&self) -> usize {
+        let clean: usize = self.epochs().map(|(_, members)| members as usize).sum();
+        GROUP_FAN_OUT + (self.members.len() + clean) / STEPS_PER_DELIVERY
+    }
+
+    /// The slot of a persistent member, or where it would be.
+    pub(crate) fn find(&self, client: &str) -> Result<usize, usize> {
         self.members.binary_search_by(|m| m.client.as_ref().cmp(client))
     }
 
@@ -186,6 +194,13 @@ impl Groups {
             Self::Many(many) => (None, Some(many.values())),
         };
         one.into_iter().chain(many.into_iter().flatten()).map(|group| &**group)
+    }
+
+    /// The sum of [`Group::fan_out`]. Only the first groups are visited, since this many are expensive anyway.
+    pub(crate) fn fan_out(&self) -> usize {
+        const VISITED_MAX: usize = 64;
+        let visited: usize = self.iter().take(VISITED_MAX).map(Group::fan_out).sum();
+        visited + self.len().saturating_sub(VISITED_MAX) * GROUP_FAN_OUT
     }
 
     pub(crate) fn get(&self, full: &str) -> Option<&Group> {
