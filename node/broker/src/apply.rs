@@ -314,6 +314,7 @@ impl Applier {
             }
             Effect::NodeUp { node, epoch, .. } => {
                 local.forwarder.peer_up(node, epoch);
+                broker.index.write().crowds.forget(node);
                 // It tells the restarted node how much time it has missed.
                 local.report_wall_clock();
             }
@@ -322,6 +323,7 @@ impl Applier {
             }
             Effect::NodeDown { node, epoch } => {
                 local.forwarder.peer_down(node, epoch);
+                broker.index.write().crowds.forget(node);
                 if local.is_current(node, epoch) {
                     broker.end_epoch();
                 }
@@ -406,6 +408,8 @@ fn others_wait_for(command: &Command) -> bool {
         | Command::NodeDown { .. }
         | Command::Settings(_)
         | Command::Drain { .. } => true,
+        // See `Log::barrier`.
+        Command::Sweep { clients, routes } => clients.is_empty() && routes.is_empty(),
         Command::Rebalance(command) => !matches!(command, state::RebalanceCommand::Report { .. }),
         Command::Stream(command) => !matches!(command, StreamCommand::Read(_) | StreamCommand::Finish(_)),
         Command::WorkQueue(WorkCommand::Report(report)) => {

@@ -34,6 +34,7 @@ mod work_queues;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use session::Path;
 use state::State;
 use state::limits::DelayPolicy;
 use state::shared::Sharing;
@@ -157,7 +158,7 @@ impl Broker {
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &index, &acl, &observers, config.delayed);
-        let pacer = Pacer::new(&node, &index);
+        let pacer = Pacer::new(&node, &index, Path::Log);
         let publisher = Publisher::new(
             &node,
             &gate,
@@ -169,6 +170,7 @@ impl Broker {
             &shared,
             &delayed,
             &pacer,
+            Pacer::new(&node, &index, Path::Direct),
         );
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &gate, &acl, &backlogs);

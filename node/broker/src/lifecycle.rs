@@ -16,6 +16,7 @@ use crate::deliver::retained::{self, end_denied_replays};
 use crate::leader::LeaderDuties;
 use crate::lease::monitor::LeaseMonitor;
 use crate::node::LocalNode;
+use crate::subscribe::crowds::CrowdReporter;
 use crate::subscribe::early_workers::EarlyWorkers;
 
 /// How long acknowledgements and deferred commands wait for others at most.
@@ -87,6 +88,7 @@ impl Broker {
         let mut ticks = env::ticks(MAINTENANCE_INTERVAL);
         let mut idle_ticks = env::ticks(IDLE_INTERVAL);
         let mut last_drawn = None;
+        let mut crowds = CrowdReporter::default();
         loop {
             let is_idle = self.node.clients.is_empty() && self.consumers.is_empty();
             tokio::select! {
@@ -101,9 +103,11 @@ impl Broker {
             self.check_lease();
             self.connect.flushes.expire();
             self.publisher.expire_held_wills();
+            self.publisher.direct_pacer.write_off_stuck();
             self.queues.flush_progress();
             self.shared.advertise_pending();
             self.shared.draw_waiting(&self.backlogs, &mut last_drawn);
+            crowds.report(&self.node, &self.index);
             self.admission.report_budget();
             self.node.log.flush_deferred();
             self.node.drops.report();

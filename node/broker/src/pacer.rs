@@ -3,22 +3,27 @@
 //! The proposer's queue is FIFO, so every command waits for the expensive ones ahead of it: large messages, and small
 //! commands with a large fan-out. An expensive command therefore needs a permit. Without one it waits in a fair
 //! queue of owners. Cheap commands need none and overtake it, unless there are so many that the queue grows.
+//!
+//! The forward streams are FIFO too, and have a pacer of their own.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use accounting::{Category, Class, FairQueue, Owner};
-use parking_lot::Mutex;
-use session::Conn;
+use parking_lot::{Mutex, MutexGuard};
+use session::{Conn, Path};
 use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX, weighted_fan_out};
 use state::{Claim, Command, Incarnation, Release, WillFate};
+use util::batch::{Flush, flush_later};
+use util::env;
 
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
 use crate::node::log::Log;
 use crate::subscribe::index::IndexLock;
 
-/// A command with a smaller fan-out needs no permit: a full pack of them stays below [`FAN_OUT_MAX`].
+/// A command with a smaller fan-out needs no permit.
 const FAN_OUT_EXEMPT: usize = 64;
 /// A smaller message needs no permit while the proposer's queue is short.
 const BYTES_EXEMPT: usize = 16 << 10;
@@ -34,6 +39,13 @@ const FILTER_FAN_OUT: usize = 8;
 const DELIVERY_BYTES: usize = 32;
 /// The messages of the operators, or of one flow, that may wait. Those of clients are charged to their connections.
 const WAITING_BYTES_MAX: usize = 16 << 20;
+/// The fan-out by which this node may be ahead of the others. Those with the subscribers do most of the work, and would
+/// lose their leases if they were outrun.
+pub(crate) const UNCONFIRMED_MAX: usize = 2 * FAN_OUT_MAX;
+/// A node that takes longer to catch up has probably failed, and must not stop the others.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
+/// See [`Pacer::write_off_stuck`].
+const STUCK_AFTER: Duration = Duration::from_millis(500);
 /// Waiters that one task resumes.
 const TURNS_PER_TASK: usize = 256;
 
@@ -50,16 +62,23 @@ impl Cost {
         Self { fan_out: if fan_out < FAN_OUT_EXEMPT { 0 } else { fan_out }, bytes: 0 }
     }
 
+    /// The cost of a publish whose size matters only for its many deliveries.
+    #[inline]
+    pub(crate) fn of_deliveries(fan_out: usize, bytes: usize) -> Self {
+        Self::of_fan_out(weighted_fan_out(Self::of_fan_out(fan_out).fan_out, bytes))
+    }
+
     #[inline]
     pub(crate) fn is_exempt(self) -> bool {
         self.fan_out == 0 && self.bytes == 0
     }
 }
 
-/// While anything waits, either a permit is outstanding or a task is resuming waiters.
+/// While anything waits, a permit is outstanding, or a task is confirming or resuming.
 pub(crate) struct Pacer {
     node: Arc<LocalNode>,
     index: Arc<IndexLock>,
+    path: Path,
     /// Taken before the proposer's lock.
     window: Mutex<Window>,
 }
@@ -81,6 +100,13 @@ impl Waiter {
 #[derive(Default)]
 struct Window {
     in_flight: Cost,
+    /// The fan-out that is applied here, but perhaps not on the other nodes.
+    unconfirmed: usize,
+    is_confirming: bool,
+    /// The part of the fan-out in flight that no longer counts.
+    written_off: usize,
+    /// Since when something has been seen waiting, without a permit being returned.
+    stuck_since: Option<env::Instant>,
     waiting: FairQueue<Waiter>,
     /// The sum of [`Waiter::held_bytes`] of each owner in `waiting`.
     waiting_bytes: HashMap<Owner, usize>,
@@ -126,6 +152,16 @@ pub(crate) struct Permit(Option<(Arc<Pacer>, Cost)>);
 
 impl Permit {
     pub(crate) const EXEMPT: Self = Self(None);
+
+    /// Keeps the permit until this thread has written its deliveries, and all clones are dropped.
+    #[inline]
+    pub(crate) fn until_written(self) -> Option<Arc<Self>> {
+        self.0.is_some().then(|| Arc::new(self)).inspect(flush_later)
+    }
+}
+
+impl Flush for Permit {
+    fn flush(&self) {}
 }
 
 impl Drop for Permit {
@@ -138,8 +174,8 @@ impl Drop for Permit {
 }
 
 impl Pacer {
-    pub(crate) fn new(node: &Arc<LocalNode>, index: &Arc<IndexLock>) -> Arc<Self> {
-        Arc::new(Self { node: node.clone(), index: index.clone(), window: Mutex::default() })
+    pub(crate) fn new(node: &Arc<LocalNode>, index: &Arc<IndexLock>, path: Path) -> Arc<Self> {
+        Arc::new(Self { node: node.clone(), index: index.clone(), path, window: Mutex::default() })
     }
 
     /// The cost of a logged publish of this size.
@@ -308,7 +344,7 @@ impl Pacer {
         let Cost { fan_out, bytes } = window.in_flight;
         // The end of the epoch would discard what still waits.
         let has_bytes = bytes < BYTES_MIN || self.node.is_stopping() || !self.node.log.is_saturated();
-        fan_out < FAN_OUT_MAX && has_bytes
+        fan_out - window.written_off < FAN_OUT_MAX && window.unconfirmed < UNCONFIRMED_MAX && has_bytes
     }
 
     fn is_open(&self, window: &Window) -> bool {
@@ -325,12 +361,48 @@ impl Pacer {
         let mut window = self.window.lock();
         window.in_flight.fan_out -= cost.fan_out;
         window.in_flight.bytes -= cost.bytes;
-        if !window.waiting.is_empty() && !window.is_resuming && self.has_room(&window) {
-            window.is_resuming = true;
-            drop(window);
-            // In a task, because the caller may hold the lock of a publisher's order.
-            self.spawn_turns();
+        window.written_off = window.written_off.min(window.in_flight.fan_out);
+        window.stuck_since = None;
+        if self.path == Path::Log && self.node.log.has_prompt_barriers() {
+            window.unconfirmed += cost.fan_out;
         }
+        self.proceed(window);
+    }
+
+    /// Opens a window that has not moved for a while. A stream to one node can be down for long, and its permits must not
+    /// stop the messages for all others.
+    pub(crate) fn write_off_stuck(self: &Arc<Self>) {
+        let (now, mut window) = (env::now(), self.window.lock());
+        if !window.waiting.is_empty() && now >= *window.stuck_since.get_or_insert(now) + STUCK_AFTER {
+            (window.written_off, window.stuck_since) = (window.in_flight.fan_out, None);
+            self.proceed(window);
+        }
+    }
+
+    /// Works in tasks, because the caller may hold the lock of a publisher's order.
+    fn proceed(self: &Arc<Self>, mut window: MutexGuard<'_, Window>) {
+        let resumes = !window.waiting.is_empty() && !window.is_resuming && self.has_room(&window);
+        let confirms = window.unconfirmed >= FAN_OUT_MAX && !window.is_confirming;
+        window.is_resuming |= resumes;
+        window.is_confirming |= confirms;
+        drop(window);
+        if confirms {
+            env::spawn_on(&self.node.runtime, self.clone().confirm());
+        }
+        if resumes {
+            self.clone().spawn_turns();
+        }
+    }
+
+    async fn confirm(self: Arc<Self>) {
+        let fan_out = self.window.lock().unconfirmed;
+        if !self.node.live_peers().is_empty() {
+            let _ = tokio::time::timeout(CONFIRM_TIMEOUT, self.node.log.barrier()).await;
+        }
+        let mut window = self.window.lock();
+        window.unconfirmed -= fan_out;
+        window.is_confirming = false;
+        self.proceed(window);
     }
 
     fn spawn_turns(self: Arc<Self>) {

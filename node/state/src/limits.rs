@@ -311,7 +311,7 @@ pub const BANS_LIFTED_PER_TICK: usize = 1024;
 
 /// The [fan-out](crate::PublishMatch::fan_out) of the commands that a node has in flight to the log, and of one sweep.
 /// The last publish or session may exceed it.
-pub const FAN_OUT_MAX: usize = 32_768;
+pub const FAN_OUT_MAX: usize = 8_192;
 /// What choosing and serving a member of a shared subscription costs, in deliveries.
 pub(crate) const GROUP_FAN_OUT: usize = 4;
 /// Writing this many bytes to a socket costs about as much as a small delivery.

@@ -89,9 +89,15 @@ impl Dispatcher {
         delivering
     }
 
-    /// What a logged message on `topic` costs for the clean subscribers of this node.
+    /// What a message on `topic` costs the node with the most clean subscribers of it.
     pub(crate) fn fan_out(&self, topic: &str) -> usize {
         self.index.read().fan_out(topic)
+    }
+
+    /// As [`Self::fan_out`], for the other nodes only.
+    #[inline]
+    pub(crate) fn remote_fan_out(&self, topic: &str) -> usize {
+        self.index.read().crowds.remote_fan_out(topic)
     }
 
     /// Delivers a message that went through the log to the subscribers found while it was applied.

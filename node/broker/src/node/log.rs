@@ -53,6 +53,11 @@ impl Log {
         self.checks_credentials.load(Ordering::Acquire)
     }
 
+    /// Whether all nodes confirm a [`Self::barrier`] at once. Releases without credentials wait for their next renewal.
+    pub(crate) fn has_prompt_barriers(&self) -> bool {
+        self.checks_credentials()
+    }
+
     /// Makes the command conditional on the credential.
     pub(crate) fn authorized(&self, command: Command, credential: Option<ApiCredential>) -> Command {
         match credential {

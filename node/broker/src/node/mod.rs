@@ -10,6 +10,7 @@ mod feature_level;
 mod fence;
 pub mod log;
 mod reseed;
+pub mod signal;
 pub mod views;
 
 use std::sync::Arc;

@@ -23,7 +23,7 @@ use crate::subscribe::index::IndexLock;
 /// Messages that one command publishes. The rules are asked for each of them before.
 const DELIVERED_MAX: usize = 256;
 /// The fan-out of one command. Such commands follow each other without a pause, and a request waits for one at each step.
-pub(crate) const BATCH_FAN_OUT_MAX: usize = FAN_OUT_MAX / 8;
+pub(crate) const BATCH_FAN_OUT_MAX: usize = FAN_OUT_MAX / 2;
 
 /// Why a message cannot be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,13 +5,14 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cluster::peer::forward::{Frame, PeerGone, SendError, ToGroup};
-use mqtt::{QoS, ReasonCode};
+use cluster::peer::forward::{Done, Frame, PeerGone, SendError, ToGroup};
+use mqtt::{Publication, QoS, ReasonCode};
 use session::{AckTicket, Conn, Path};
 use state::{DropReason, LogIndex, RefusalCause};
 
 use super::refusal::refuse;
-use super::{Order, Plan, Publisher, Request};
+use super::{Order, Plan, Publisher, Request, Turn};
+use crate::pacer::{Cost, Permit};
 
 /// A publish at QoS 1 or 2 that other nodes have not all taken yet, or that is a broadcast.
 struct PendingForward {
@@ -43,6 +44,19 @@ impl Publisher {
         self.last_will_index.store(index, Ordering::Release);
     }
 
+    /// An event loop takes local deliveries off the publisher's turns. Nothing else would limit those on other nodes, or
+    /// those of a held publish, which any thread may send.
+    #[inline]
+    pub(super) fn direct_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Cost {
+        let is_local = || plan.nodes.is_empty() && plan.shared.iter().all(|(_, node)| *node == self.node.me);
+        let clean = match turn {
+            Turn::Fresh if is_local() => return Cost::default(),
+            Turn::Fresh => self.dispatcher.remote_fan_out(publication.topic),
+            _ => self.dispatcher.fan_out(publication.topic),
+        };
+        Cost::of_deliveries(plan.fan_out + clean, publication.size_bytes())
+    }
+
     /// Delivers a publish to its subscribers here, and sends it to the nodes with others. Returns the
     /// deliveries made.
     pub(super) fn send_direct(
@@ -50,7 +64,9 @@ impl Publisher {
         request: &Request<'_>,
         order: &mut Order,
         plan: &Plan,
+        permit: Permit,
     ) -> usize {
+        let permit = permit.until_written();
         let Request { conn, publication, ticket, .. } = *request;
         debug_assert!(!publication.retain, "retained messages go through the log");
         let mut pending = None;
@@ -81,8 +97,11 @@ impl Publisher {
             let last_will = || self.last_will_index.load(Ordering::Acquire);
             let barrier = order.get_or_insert_default().barrier(last_will);
             let frame = Frame { publication: *publication, barrier, share };
+            // A node that cannot be reached would keep the permit until it is declared down.
+            let permit = permit.clone().filter(|_| self.node.forwarder.is_connected(node));
             if ticket.is_none() {
-                match self.node.forwarder.send(node, lane, frame, None) {
+                let done = permit.map(|permit| -> Done { Box::new(move |_| drop(permit)) });
+                match self.node.forwarder.send(node, lane, frame, done) {
                     Ok(()) => order.get_or_insert_default().forwarded_unconfirmed(node),
                     // The node is dead, and its clean subscribers are gone.
                     Err(SendError::PeerGone) => {}
@@ -102,6 +121,7 @@ impl Publisher {
                 (filter, Arc::clone(copy.get_or_init(|| publication.to_message())))
             });
             let done = Box::new(move |result: Result<(), PeerGone>| {
+                drop(permit);
                 // When a node dies, its clean subscribers are gone. What was for a member of a shared
                 // subscription goes to another member.
                 if let (Err(PeerGone), Some((filter, message))) = (result, again) {

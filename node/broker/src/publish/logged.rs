@@ -8,11 +8,20 @@ use session::{AckTicket, Cause, Conn, Durability, PublishOrder, Reason};
 use state::{Command, Incarnation, Outcome, Publish, message_id};
 
 use super::admit::{Admitted, Candidate};
-use super::{Order, Publisher, Request};
+use super::{Order, Plan, Publisher, Request, Turn};
 use crate::lease::NO_QUORUM;
-use crate::pacer::Permit;
+use crate::pacer::{Cost, Permit};
 
 impl Publisher {
+    #[inline]
+    pub(super) fn logged_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Cost {
+        let fan_out = plan.fan_out + self.dispatcher.fan_out(publication.topic);
+        if turn == Turn::Last {
+            return Cost::of_deliveries(fan_out, publication.size_bytes());
+        }
+        self.pacer.cost_of_publish(fan_out, publication.size_bytes())
+    }
+
     pub(crate) fn send_logged(
         self: &Arc<Self>,
         request: &Request<'_>,

@@ -41,7 +41,7 @@ use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::pacer::{Cost, Pacer, Permit};
+use crate::pacer::{Pacer, Permit};
 use crate::quotas::QuotaEnforcer;
 use crate::shared::SharedSubscriptions;
 
@@ -94,7 +94,7 @@ struct Plan {
     online: Online,
     /// The length of the search in the topic index.
     steps: usize,
-    /// What it costs `apply`, in deliveries.
+    /// What it costs besides its clean subscribers, in deliveries.
     fan_out: usize,
     /// The queues of flows that reject it.
     skipped: Vec<Arc<str>>,
@@ -121,6 +121,8 @@ impl Plan {
 /// Where a connection stands with the [`Pacer`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Turn {
+    /// Its event loop has just read the publish.
+    Fresh,
     Awaited,
     /// Its next publish gets a permit ahead of other connections.
     Granted,
@@ -150,6 +152,7 @@ pub struct Publisher {
     admission: Arc<StateAdmission>,
     quotas: Arc<QuotaEnforcer>,
     pacer: Arc<Pacer>,
+    pub(crate) direct_pacer: Arc<Pacer>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
     /// Publishes that other nodes have confirmed. They are acknowledged once there is a lease.
@@ -171,6 +174,7 @@ impl Publisher {
         shared: &Arc<SharedSubscriptions>,
         delayed: &Arc<DelayedMessages>,
         pacer: &Arc<Pacer>,
+        direct_pacer: Arc<Pacer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -183,6 +187,7 @@ impl Publisher {
             admission: admission.clone(),
             quotas: quotas.clone(),
             pacer: pacer.clone(),
+            direct_pacer,
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
             held_wills: Mutex::default(),
@@ -296,7 +301,7 @@ impl Publisher {
         let is_free = order.as_deref().is_none_or(|order| order.admits(plan.path));
         let made = if is_free
             && admission == Admission::Admitted
-            && let Some(permit) = self.permit(&request, &mut order, &plan, Turn::Awaited)
+            && let Some(permit) = self.permit(&request, &mut order, &plan, Turn::Fresh)
         {
             self.send(&request, &mut order, &plan, permit)
         } else {
@@ -339,14 +344,13 @@ impl Publisher {
         let logged =
             publication.retain || found.must_log || exactly_once || unreachable || is_acknowledged_birth;
         let path = if logged { Path::Log } else { Path::Direct };
-        let fan_out = if logged { found.fan_out + self.dispatcher.fan_out(topic) } else { 0 };
         Plan {
             path,
             nodes: found.nodes,
             shared,
             online: found.online,
             steps: found.steps,
-            fan_out,
+            fan_out: found.fan_out,
             skipped,
             sparkplug,
         }
@@ -404,7 +408,7 @@ impl Publisher {
                 self.send_logged(request, order, &plan.skipped, permit);
                 0
             }
-            Path::Direct => self.send_direct(request, order, plan),
+            Path::Direct => self.send_direct(request, order, plan, permit),
         }
     }
 
@@ -423,20 +427,19 @@ impl Publisher {
         turn: Turn,
     ) -> Option<Permit> {
         // A node that is cut off gets no permits back, and its clients must not wait for them.
-        if plan.path == Path::Direct || order.as_deref().is_some_and(PublishOrder::is_given_up) {
+        if order.as_deref().is_some_and(PublishOrder::is_given_up) {
             return Some(Permit::EXEMPT);
         }
-        let cost = if turn == Turn::Last {
-            Cost::of_fan_out(plan.fan_out)
-        } else {
-            self.pacer.cost_of_publish(plan.fan_out, request.publication.size_bytes())
+        let (pacer, cost) = match plan.path {
+            Path::Log => (&self.pacer, self.logged_cost(request.publication, plan, turn)),
+            Path::Direct => (&self.direct_pacer, self.direct_cost(request.publication, plan, turn)),
         };
         if cost.is_exempt() {
             return Some(Permit::EXEMPT);
         }
         let (this, conn) = (self.clone(), request.conn.clone());
         let resume = move || this.resume_held(&conn, Turn::Granted);
-        let permit = self.pacer.permit(request.conn, cost, turn == Turn::Granted, resume);
+        let permit = pacer.permit(request.conn, cost, turn == Turn::Granted, resume);
         if permit.is_none() {
             order.get_or_insert_default().await_turn();
         }

@@ -17,8 +17,8 @@ use state::{Command, NodeId};
 
 use super::parked::ParkedMembers;
 use super::pending::{Pending, PendingQueues};
-use super::signal::{self, Signal};
 use super::{Offer, SharedSubscriptions, WhenBusy};
+use crate::node::signal::{self, Signal};
 
 /// Signals share the lane of transfers, so that an advertisement does not overtake the messages before it.
 const LANE: u16 = 0;
@@ -185,6 +185,7 @@ impl SharedSubscriptions {
         match Signal::decode(content.payload) {
             Some(Signal::Advertise) => self.pull(&content.topic.into(), Some(from)),
             Some(Signal::Request(count)) => self.transfer(content.topic, from, count),
+            Some(Signal::Crowd(count)) => self.index.write().crowds.set_remote(from, content.topic, count),
             None => {}
         }
     }

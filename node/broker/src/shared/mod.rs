@@ -8,7 +8,6 @@ mod draws;
 mod handover;
 mod parked;
 mod pending;
-mod signal;
 
 use std::sync::Arc;
 

@@ -13,6 +13,7 @@ use util::heap;
 use util::linear::LinearMap;
 use util::sharded::ShardedRwLock;
 
+use super::crowds::Crowds;
 use super::filters::Filters;
 use super::subscribers::{Recipients, Subscriber, Subscribers, find};
 
@@ -152,6 +153,7 @@ pub struct SubscriberIndex {
     /// The sum of [`subscription_bytes`] and [`group_bytes`].
     entry_bytes: usize,
     by_user: UserTotals,
+    pub crowds: Crowds,
     /// Holds [`Self::heap_bytes`] in the node's memory account.
     memory: Option<Reservation>,
 }
@@ -223,7 +225,9 @@ impl SubscriberIndex {
             (group.members.is_empty(), group.put(subscriber), group.change())
         } else {
             let subscribers = self.by_filter.get_mut_or_insert(filter, Subscribers::default);
-            (subscribers.is_empty(), subscribers.put(subscriber), RouteChange::None)
+            let (first, new) = (subscribers.is_empty(), subscribers.put(subscriber));
+            self.crowds.set_local(filter, subscribers.len());
+            (first, new, RouteChange::None)
         };
         let change = if first {
             self.generations += 1;
@@ -339,6 +343,7 @@ impl SubscriberIndex {
         } else {
             let Some(subscribers) = self.by_filter.get_mut(filter) else { return RouteChange::None };
             subscribers.take(conn_id);
+            self.crowds.set_local(filter, subscribers.len());
             if !subscribers.is_empty() {
                 return RouteChange::None;
             }
@@ -396,11 +401,11 @@ impl SubscriberIndex {
         found
     }
 
-    /// What [`Self::matches`] and the deliveries would cost, in deliveries. It writes no reference counts.
+    /// What [`Self::matches`] and the deliveries would cost the busiest node, in deliveries. It writes no reference counts.
     pub fn fan_out(&self, topic: &str) -> usize {
         let mut count = 0;
         let steps = self.by_filter.matches(topic, |subscribers| count += subscribers.len());
-        count + steps / state::limits::STEPS_PER_DELIVERY
+        count.max(self.crowds.remote_fan_out(topic)) + steps / state::limits::STEPS_PER_DELIVERY
     }
 
     /// The members of a shared subscription, if it has any here.
@@ -432,6 +437,7 @@ impl SubscriberIndex {
         self.by_conn = LinearMap::default();
         self.announcements = LinearMap::default();
         self.by_user = UserTotals::default();
+        self.crowds = Crowds::default();
         (self.subscriptions, self.entry_bytes) = (0, 0);
         self.account();
     }

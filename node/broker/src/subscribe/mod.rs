@@ -8,6 +8,7 @@
 mod authorize;
 mod clean;
 mod counting;
+pub mod crowds;
 pub mod early_workers;
 pub mod filters;
 pub mod index;

@@ -7,7 +7,8 @@ use state::limits::FAN_OUT_MAX;
 
 use super::bench::QUEUE_COMMANDS;
 use super::*;
-use crate::pacer::BYTES_MIN;
+use crate::pacer::{BYTES_MIN, UNCONFIRMED_MAX};
+use crate::subscribe::crowds::CrowdReporter;
 
 /// Subscribes to filters of distinct shapes of 16 levels. Returns how many subscriptions the client has afterwards.
 async fn overlap(bench: &mut Bench, client: &mut Client, numbers: std::ops::Range<usize>) -> usize {
@@ -81,7 +82,66 @@ async fn crowd(bench: &mut Bench) -> Vec<Client> {
     crowd
 }
 
-const CROWD_WINDOW: usize = 128;
+const CROWD_WINDOW: usize = 32;
+
+/// A [`crowd`] on A that B knows of, and a publisher on B.
+async fn remote_crowd() -> (Bench, Vec<Client>, Client) {
+    let mut bench = Bench::start(2).await;
+    let crowd = crowd(&mut bench).await;
+    let publisher = bench.client(B, "publisher", 0).await;
+    CrowdReporter::default().report(&bench.broker(A).node, &bench.broker(A).index);
+    eventually(|| bench.broker(B).dispatcher.fan_out("all") >= crowd.len() * 4 / 5).await;
+    eventually(|| bench.node(B).forwarder.is_connected(A)).await;
+    (bench, crowd, publisher)
+}
+
+#[tokio::test]
+async fn forwards_to_another_nodes_crowd_are_paced_and_keep_their_order() {
+    for qos in [Q0, Q1] {
+        let (mut bench, mut crowd, mut publisher) = remote_crowd().await;
+        let sent: Vec<String> = (0..3 * CROWD_WINDOW).map(|n| n.to_string()).collect();
+        sent.iter().for_each(|payload| _ = publisher.publish("all", payload, qos));
+        assert!(bench.node(B).forwarder.stats().sent < 2 * CROWD_WINDOW as u64);
+        let got = crowd[0].wait(sent.len()).await;
+        assert_eq!(got.iter().filter_map(|packet| packet.split(' ').nth(2)).collect::<Vec<_>>(), sent);
+
+        bench.declare_down(B, A, 1);
+        bench.settle().await;
+        assert_eq!(bench.broker(B).dispatcher.fan_out("all"), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_crowd_that_cannot_be_reached_does_not_stop_local_subscribers() {
+    let (mut bench, _crowd, mut publisher) = remote_crowd().await;
+    let mut local = bench.subscriber(B, "local", 0, "all", Q0).await;
+    bench.proxy(A).hold();
+    (0..2 * CROWD_WINDOW).for_each(|_| _ = publisher.publish("all", "x", Q0));
+    let mut received = 0;
+    eventually(|| {
+        bench.broker(B).publisher.direct_pacer.write_off_stuck();
+        received += local.take().len();
+        received == 2 * CROWD_WINDOW
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_does_not_outrun_the_one_with_the_subscribers_nor_wait_for_a_failed_one() {
+    const SENT: usize = 6 * CROWD_WINDOW;
+    let (mut bench, crowd, mut publisher) = remote_crowd().await;
+    let logged = |bench: &Bench| bench.commands().filter_map(Command::published).count();
+    tokio::time::pause();
+    bench.node_mut(A).paused = true;
+    (0..SENT).for_each(|_| _ = publisher.retain("all", "x", Q0));
+    bench.settle().await;
+    assert!(logged(&bench) * crowd.len() <= 2 * UNCONFIRMED_MAX, "{}", logged(&bench));
+    for _ in 0..6 {
+        tokio::time::advance(std::time::Duration::from_secs(1)).await;
+        bench.settle().await;
+    }
+    assert_eq!(logged(&bench), SENT);
+}
 
 fn publish_as_operator(bench: &Bench, topic: &str, payload: &str) {
     let message = mqtt::Message {

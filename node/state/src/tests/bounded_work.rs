@@ -73,7 +73,7 @@ fn a_page_does_not_read_the_cursors_that_it_does_not_deliver() {
 
 #[test]
 fn a_sweep_ends_at_the_fan_out_limit_and_later_ones_finish_the_work() {
-    const CLIENTS: usize = 300;
+    const CLIENTS: usize = 100;
     const WATCHERS: usize = 64;
     const SUBSCRIPTIONS: usize = 64;
     let mut rig = Rig::new(2);

@@ -89,8 +89,7 @@ impl PeerLanes {
         if len > super::MAX_FRAME_BYTES {
             return Err(SendError::TooLarge);
         }
-        // A frame with a callback is never dropped silently.
-        let droppable = frame.publication.qos == QoS::AtMostOnce && done.is_none();
+        let droppable = frame.publication.qos == QoS::AtMostOnce;
         let bound = if droppable { self.queue_qos0_bytes } else { self.queue_bytes };
         // A fence is always accepted: it is small, and its result matters most when much is waiting.
         let is_fence = frame.share.is_some_and(|share| share.is_fence());

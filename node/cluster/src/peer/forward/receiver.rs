@@ -24,6 +24,9 @@ use crate::peer::{MAX_MESSAGE_BYTES, PeerId};
 
 /// Time limit for the hello of a new stream.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+/// A batch yields after this long, because heartbeats and leases share its runtime. It reads the clock once per so many frames.
+const TURN_TIME: Duration = Duration::from_millis(10);
+const FRAMES_PER_CHECK: u64 = 16;
 
 /// The state of the lanes from other nodes.
 #[derive(Default)]
@@ -346,6 +349,7 @@ impl LaneRun {
     /// Delivers the frames that no earlier stream has delivered.
     async fn take(&mut self, first_seq: u64, mut frames: &[u8]) -> Result<(), Stop> {
         let mut seq = first_seq;
+        let mut turn_end = env::now() + TURN_TIME;
         while let Some(frame) = codec::decode(&mut frames).map_err(|_| Stop::Malformed)? {
             if seq > *self.taken {
                 if frame.barrier > *self.service.applied.borrow() {
@@ -367,6 +371,14 @@ impl LaneRun {
                 self.service.inbound.received.fetch_add(1, Ordering::Relaxed);
             }
             seq = seq.checked_add(1).ok_or(Stop::Malformed)?;
+            if seq.is_multiple_of(FRAMES_PER_CHECK) && env::now() >= turn_end {
+                self.hand_over();
+                tokio::task::yield_now().await;
+                if self.admitted.is_over() {
+                    return Err(Stop::Over);
+                }
+                turn_end = env::now() + TURN_TIME;
+            }
         }
         Ok(())
     }

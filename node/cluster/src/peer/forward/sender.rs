@@ -100,7 +100,7 @@ impl Forwarder {
     /// thread. The frames of one batch of writes leave together, at its end.
     ///
     /// `done` is called once, when the node has acknowledged the frame or when either node's epoch has ended before.
-    /// It is not called if an error is returned. A QoS 0 frame without `done` has a lower bound, and is counted as
+    /// It is not called if an error is returned. A QoS 0 frame has a lower bound, and is counted as
     /// dropped if it exceeds it.
     ///
     /// # Errors
