@@ -114,6 +114,11 @@ impl Service for Front {
         self.broker.publisher.receive(request, expiry_s, || self.access().denied())
     }
 
+    fn fan_out(&self, topic: &str) -> usize {
+        let replicated = self.broker.state().routing().fan_out(topic);
+        replicated + self.broker.dispatcher.fan_out(topic)
+    }
+
     fn acknowledged(&self, conn: &Conn, ticket: AckTicket) {
         self.broker.observers.publish_timer.end(conn, ticket);
     }

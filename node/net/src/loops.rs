@@ -16,6 +16,7 @@ use session::{Cause, Context, Flow, Metric, WriteBatch, flush_writes};
 use util::env::{self, Instant};
 use util::workers::Workers;
 
+use super::deferred::{Deferred, Work};
 use super::faults::Faults;
 use super::half_open::HalfOpen;
 use super::listener::{Listener, ListenerOptions};
@@ -36,9 +37,11 @@ const READS_PER_FLUSH: usize = 64;
 /// Connections read between two samples of the memory account.
 const READS_PER_SAMPLE: usize = 32;
 const EVENTS_PER_TURN: usize = 1024;
-/// How long a turn continues with connections that have more to read than their share. Connections not served
-/// this turn go first in the next, after those that have sent something meanwhile.
-const UNREAD_MS: u64 = 10;
+/// How long a turn continues with deferred work, after its events.
+const DEFERRED_MS: u64 = 10;
+/// After this long, the remaining connections of a turn are [hurried](session::Inbound::set_hurried). Otherwise a turn
+/// could take a thousand shares.
+const HURRY_AFTER_MS: u64 = 20;
 /// Time between two attempts to accept without a descriptor, or to see whether a pause is over.
 const RETRY_MS: u64 = 100;
 
@@ -57,10 +60,9 @@ pub(super) struct Loop {
     entrances: Entrances,
     next_generation: u32,
     wheel: Wheel,
-    /// Connections with more to read than their share of a turn.
-    unread: Vec<Token>,
-    /// The first of them that the last turn did not get to.
-    first_unread: Token,
+    deferred: Deferred,
+    /// Connections whose events were ignored while they waited. All are read in the next turn.
+    resumed: Vec<Token>,
     /// Sockets in order of arrival. Some of them still wait for their CONNECT.
     half_open: HalfOpen,
     /// The part of [`Metric::Handshakes`] that belongs to this loop.
@@ -112,8 +114,8 @@ impl Loop {
             entrances: Entrances::default(),
             next_generation: 1,
             wheel: Wheel::new(),
-            unread: Vec::new(),
-            first_unread: Token(0),
+            deferred: Deferred::default(),
+            resumed: Vec::new(),
             half_open: HalfOpen::default(),
             handshakes: 0,
             pending: 0,
@@ -165,7 +167,8 @@ impl Loop {
             for event in &events {
                 self.event(event);
             }
-            self.read_unread();
+            self.read_resumed();
+            self.run_deferred();
             self.accept();
             for letter in self.mailbox.take() {
                 self.handle_message(letter);
@@ -186,7 +189,8 @@ impl Loop {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        let busy = !self.unread.is_empty()
+        let busy = !self.deferred.is_empty()
+            || !self.resumed.is_empty()
             || self.accepts_at_ms().is_some_and(|at_ms| at_ms <= self.now_ms)
             || !self.mailbox.may_sleep();
         if busy {
@@ -250,6 +254,7 @@ impl Loop {
             }
             return;
         }
+        let is_late = self.is_late();
         let Some(slot) = self.slot(token) else { return };
         slot.is_drained = false;
         if event.is_error() || event.is_write_closed() {
@@ -258,14 +263,14 @@ impl Loop {
             if slot.reading == Reading::Held {
                 // A client that sent packets behind CONNECT and closed answers CONNACK with a reset, which may arrive
                 // before the wake-up that resumes reading.
-                self.attend(token);
+                self.attend(token, self.is_late());
                 if self.slot(token).is_some_and(|slot| slot.reading == Reading::Held) {
                     self.remove(token);
                     return;
                 }
             }
-        } else if event.is_writable() {
-            slot.writable();
+        } else if event.is_writable() && !(is_late && self.defers(token, Work::Write)) {
+            self.write(token);
         }
         let Some(slot) = self.slot(token) else { return };
         slot.hung_up |= event.is_read_closed();
@@ -273,13 +278,36 @@ impl Loop {
             self.remove(token);
             return;
         }
-        // A connection with unprocessed packets has its turn after the others.
-        if (event.is_readable() || slot.hung_up) && !slot.inbound.is_behind() {
+        // A connection with unprocessed packets has its turn after the others, unless it has hung up.
+        if slot.hung_up || (event.is_readable() && !slot.inbound.is_behind()) {
             self.read(token);
         }
     }
 
+    fn is_late(&self) -> bool {
+        self.clock_ms() >= self.now_ms + HURRY_AFTER_MS
+    }
+
     fn read(&mut self, token: Token) {
+        let is_late = self.is_late();
+        if !(is_late && self.defers(token, Work::Read)) {
+            self.serve(token, is_late);
+        }
+    }
+
+    fn write(&mut self, token: Token) {
+        if let Some(slot) = self.slot(token) {
+            slot.writable();
+        }
+    }
+
+    /// Defers the work of a connection that cannot be hurried. One that has hung up goes first.
+    fn defers(&mut self, token: Token, work: Work) -> bool {
+        let slot = slot_of(&self.slots, token).filter(|slot| !slot.hung_up && slot.conn.is_bulk_reader());
+        slot.inspect(|slot| self.deferred.push(slot.conn.owner(), token, work)).is_some()
+    }
+
+    fn serve(&mut self, token: Token, is_hurried: bool) {
         let now_ms = self.now_ms;
         // Not with `self.slot`, because the buffer is borrowed too.
         let slot = self.slots.get_mut(token.0 & (SLOTS - 1));
@@ -287,6 +315,7 @@ impl Loop {
         if slot.reading == Reading::Held {
             return;
         }
+        slot.set_hurried(is_hurried);
         let progress = slot.read(&mut self.buffers, now_ms);
         self.reads += 1;
         self.unsampled_reads += 1;
@@ -320,7 +349,7 @@ impl Loop {
             Progress::Drained => self.handle_flow(token, Flow::Open),
             Progress::More => {
                 self.handle_flow(token, Flow::Open);
-                self.unread.push(token);
+                self.read_later(token);
             }
             Progress::Flow(flow) => self.handle_flow(token, flow),
             Progress::Step(step) => {
@@ -360,7 +389,7 @@ impl Loop {
         }
         match flow {
             Flow::Open => {}
-            Flow::Yield => self.unread.push(token),
+            Flow::Yield => self.read_later(token),
             Flow::Held => {
                 if let Some(slot) = self.slot(token) {
                     slot.reading = Reading::Held;
@@ -432,28 +461,39 @@ impl Loop {
         self.faults.log_refusal(address, refused, self.now_ms);
     }
 
-    fn read_unread(&mut self) {
-        let mut unread = std::mem::take(&mut self.unread);
-        // A connection that is listed twice would get more than its share.
-        unread.sort_unstable();
-        unread.dedup();
-        let first = unread.partition_point(|token| *token < self.first_unread);
-        unread.rotate_left(first);
-        let until_ms = self.clock_ms() + UNREAD_MS;
-        let mut unread = unread.into_iter();
-        for token in unread.by_ref() {
-            self.read(token);
+    fn read_later(&mut self, token: Token) {
+        let Some(slot) = slot_of(&self.slots, token) else { return };
+        if slot.inbound.is_handshake() && !slot.inbound.is_behind() {
+            // It has no owner yet.
+            self.resumed.push(token);
+        } else {
+            self.deferred.push(slot.conn.owner(), token, Work::Read);
+        }
+    }
+
+    fn read_resumed(&mut self) {
+        let mut resumed = std::mem::take(&mut self.resumed);
+        resumed.sort_unstable();
+        resumed.dedup();
+        resumed.into_iter().for_each(|token| self.read(token));
+    }
+
+    fn run_deferred(&mut self) {
+        let until_ms = self.clock_ms() + DEFERRED_MS;
+        for _ in 0..self.deferred.len() {
+            match self.deferred.pop() {
+                Some((token, Work::Read)) => self.serve(token, false),
+                Some((token, Work::Write)) => self.write(token),
+                Some((token, Work::Attend)) => self.attend(token, false),
+                None => break,
+            }
             if self.clock_ms() >= until_ms {
                 break;
             }
         }
-        if let Some(first) = unread.as_slice().first() {
-            self.first_unread = *first;
-            self.unread.extend(unread);
-        }
     }
 
-    fn attend(&mut self, token: Token) {
+    fn attend(&mut self, token: Token, is_hurried: bool) {
         let now_ms = self.now_ms;
         let Some(slot) = self.slot(token) else { return };
         slot.attend_transport();
@@ -463,13 +503,14 @@ impl Loop {
             }
             return;
         }
+        slot.set_hurried(is_hurried);
         let flow = slot.attend(now_ms);
         let goes_on = matches!(flow, Flow::Open | Flow::Yield);
         if goes_on && slot.reading == Reading::Held {
             slot.reading = Reading::On;
             // Its events were ignored meanwhile. What TLS or a WebSocket holds back raises none.
             if flow == Flow::Open && !(slot.is_drained && slot.layers.is_none()) {
-                self.unread.push(token);
+                self.resumed.push(token);
             }
         }
         self.handle_flow(token, flow);
@@ -477,11 +518,15 @@ impl Loop {
 
     /// Enforces time-outs, and schedules the next check.
     fn check(&mut self, token: Token) {
+        let is_deferred = self.deferred.contains(token, Work::Read);
         let now_ms = self.now_ms;
         let Some(slot) = self.slot(token) else { return };
         if slot.lingers() {
             self.remove(token);
             return;
+        }
+        if is_deferred {
+            slot.inbound.note_unread(now_ms);
         }
         match slot.inbound.check(&slot.conn, now_ms) {
             None => self.handle_flow(token, Flow::Over),
@@ -513,7 +558,7 @@ impl Loop {
         // The check that was due next would cut that moment short.
         slot.check_ms = 0;
         if reading == Reading::Held || slot.hung_up {
-            self.unread.push(token);
+            self.resumed.push(token);
         }
         self.advance_setup(token, Setup::Over);
         let linger_ms = u64::from(self.mailbox.context.limits().linger_ms);
@@ -552,7 +597,12 @@ impl Loop {
 
     fn handle_message(&mut self, letter: ToLoop) {
         match letter {
-            ToLoop::Attend(token) => self.attend(token),
+            ToLoop::Attend(token) => {
+                let is_late = self.is_late();
+                if !(is_late && self.defers(token, Work::Attend)) {
+                    self.attend(token, is_late);
+                }
+            }
             ToLoop::Write(tokens) => {
                 let slots = tokens.into_iter().filter_map(|token| slot_of(&self.slots, token));
                 slots.for_each(|slot| slot.conn.writer().flush());

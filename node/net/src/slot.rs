@@ -15,7 +15,7 @@ use super::websocket::WebSocket;
 const READS_PER_TURN: usize = 4;
 /// Bytes of a TLS handshake that one step takes.
 const STEP_BYTES: usize = 8 << 10;
-/// Bytes of one read while memory is short. What was read has to be kept, whether or not there is room for it.
+/// Bytes of one read while memory or time is short. What was read has to be kept, whether or not there is room for it.
 const SHORT_READ_BYTES: usize = 4 << 10;
 
 /// Read buffers, shared by all connections of a loop.
@@ -136,9 +136,15 @@ impl Slot {
             && self.transport.is_at_end()
     }
 
+    /// A client that has hung up is never hurried: the next write to it fails, which discards its remaining packets.
+    pub fn set_hurried(&mut self, is_hurried: bool) {
+        self.inbound.set_hurried(is_hurried && !self.hung_up);
+    }
+
     /// Reads what has arrived, within the limits of one turn.
     pub fn read(&mut self, buffers: &mut Buffers, now_ms: u64) -> Progress {
         let most = match self.handshake() {
+            Handshake::Over if self.inbound.is_hurried() => SHORT_READ_BYTES,
             Handshake::Over if buffers.is_memory_short => {
                 self.inbound.reserved_bytes().clamp(SHORT_READ_BYTES, buffers.raw.len())
             }

@@ -29,11 +29,20 @@ pub fn held_bytes(publication: &Publication<'_>) -> usize {
 }
 
 impl Conn {
-    /// An empty reservation for the connection's owner. Clients without an identity yet share one owner.
-    pub fn buffer_reservation(&self, category: Category) -> Reservation {
+    /// Clients without an identity yet share one owner.
+    pub fn owner(&self) -> Owner {
         let client = self.claim().map(|(client, _)| client.clone()).unwrap_or_default();
-        let owner = Owner::of_client(self.principal().map(|principal| &principal.name), &client);
-        self.context().memory.reservation(category, &owner)
+        Owner::of_client(self.principal().map(|principal| &principal.name), &client)
+    }
+
+    /// Whether its deliveries have exceeded their allowance lately, so that serving it may write megabytes.
+    pub fn is_bulk_reader(&self) -> bool {
+        self.out.lock().is_charged()
+    }
+
+    /// An empty reservation for the connection's owner.
+    pub fn buffer_reservation(&self, category: Category) -> Reservation {
+        self.context().memory.reservation(category, &self.owner())
     }
 }
 

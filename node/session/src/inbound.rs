@@ -32,6 +32,8 @@ const SIGN_OF_LIFE_BYTES: usize = 1_000;
 /// delays the other connections by no more. With a smaller budget, messages of a wide fan-out would be
 /// written one at a time to each subscriber, with a system call each.
 const TURN_BUDGET: i32 = 8_192;
+/// The same for a [hurried](Inbound::set_hurried) turn.
+const HURRIED_BUDGET: i32 = 128;
 /// A packet may cost more than a turn has. The excess is taken off the next turns, but only off this many: a
 /// publish to very many subscribers must not stop its client for long.
 const DEBT_TURNS: i32 = 16;
@@ -93,6 +95,7 @@ pub struct Inbound {
     subscribing: bool,
     /// A time-out began after the last [`Inbound::check`].
     unchecked: bool,
+    hurried: bool,
 }
 
 /// State that few connections have, or only at their end.
@@ -140,6 +143,7 @@ impl Inbound {
             known: false,
             subscribing: false,
             unchecked: false,
+            hurried: false,
         }
     }
 
@@ -155,7 +159,18 @@ impl Inbound {
 
     /// Starts the front end's turn for this connection.
     pub fn begin_turn(&mut self) {
-        self.budget = TURN_BUDGET.min(self.budget + TURN_BUDGET);
+        let share = if self.hurried { HURRIED_BUDGET } else { TURN_BUDGET };
+        self.budget = share.min(self.budget + share);
+    }
+
+    /// A hurried turn takes a few cheap packets, and [yields](Flow::Yield) before an expensive one. The front end must
+    /// follow that with a full turn.
+    pub fn set_hurried(&mut self, hurried: bool) {
+        self.hurried = hurried;
+    }
+
+    pub fn is_hurried(&self) -> bool {
+        self.hurried
     }
 
     /// Whether it had to [yield](Flow::Yield) and has packets left. No more need be read before these are
@@ -210,7 +225,14 @@ impl Inbound {
     }
 
     fn note_activity(&mut self, bytes: &[u8], now_ms: u64) {
-        if self.phase == Phase::Open && !self.stalled && bytes.len() >= SIGN_OF_LIFE_BYTES {
+        if bytes.len() >= SIGN_OF_LIFE_BYTES {
+            self.note_unread(now_ms);
+        }
+    }
+
+    /// Restarts the keep-alive, because the client has sent something that is not processed yet.
+    pub fn note_unread(&mut self, now_ms: u64) {
+        if self.phase == Phase::Open && !self.stalled {
             self.since_ms = now_ms;
         }
     }
@@ -417,6 +439,10 @@ impl Inbound {
             }
             match mqtt::frame_len(rest, conn.limits().packet_max_bytes) {
                 Ok(Some(len)) if len <= rest.len() => {
+                    if self.hurried && self.fan_out(conn, &rest[..len]) > HURRIED_BUDGET as usize {
+                        self.budget = 0;
+                        break;
+                    }
                     if mqtt::is_publish(rest[0]) && self.waits_for_quota(conn, batch.now_ms) {
                         break;
                     }

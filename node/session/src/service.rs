@@ -151,6 +151,11 @@ pub trait Service: Send + Sync + 'static {
         packet_id: u16,
     ) -> usize;
 
+    /// What a publish to `topic` would cost, in deliveries.
+    fn fan_out(&self, _topic: &str) -> usize {
+        0
+    }
+
     /// A publish has been answered. May be called twice for one ticket.
     fn acknowledged(&self, _conn: &Conn, _ticket: AckTicket) {}
 

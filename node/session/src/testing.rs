@@ -164,6 +164,10 @@ impl Service for FakeService {
         }
     }
 
+    fn fan_out(&self, _topic: &str) -> usize {
+        self.cost.load(Ordering::Relaxed)
+    }
+
     fn publish(
         &self,
         conn: &Arc<Conn>,

@@ -166,7 +166,7 @@ fn a_slow_reader_gets_forty_megabytes_in_order() {
 /// them, not for one of each.
 #[test]
 fn a_quiet_client_does_not_wait_for_all_busy_ones() {
-    const BUSY: usize = 30;
+    const BUSY: usize = 90;
     let running = start(Kind::Tcp, Limits::default(), 1);
     let mut quiet = connect(&running, &v311("quiet"));
     let mut busy: Vec<_> = (0..BUSY).map(|i| connect(&running, &v311(&format!("busy{i}")))).collect();
@@ -178,6 +178,10 @@ fn a_quiet_client_does_not_wait_for_all_busy_ones() {
             .write_all(&publish_bytes(Version::V311, "t", b"x", QoS::AtMostOnce, 0).repeat(50))
             .expect("reads");
     }
+    running.until("the first turn is over", |_| published() > 3);
+    quiet.write_all(&[0xC0, 0]).expect("reads");
+    assert_eq!(read_packets(&mut quiet, 1, Version::V311), ["PINGRESP"]);
+    assert!(published() < BUSY, "it waited for the first publish of each");
     running.until("everybody has begun", |_| published() >= BUSY);
     let mut waits: Vec<_> = (0..9)
         .map(|_| {
@@ -189,7 +193,7 @@ fn a_quiet_client_does_not_wait_for_all_busy_ones() {
         .collect();
     waits.sort_unstable();
     running.service.busy_ms.store(0, Ordering::Relaxed);
-    assert!(waits[4] < BUSY / 3, "publishes that went before each PINGREQ: {waits:?}");
+    assert!(waits[4] < 10, "publishes that went before each PINGREQ: {waits:?}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use mqtt::{DecodeError, Publication, QoS, ReasonCode, Version};
+use state::limits::weighted_fan_out;
 
 use super::{Batch, Inbound};
 use crate::acks::Receive;
@@ -88,9 +89,23 @@ impl Inbound {
         };
         let service = &conn.context().service;
         let made = service.publish(conn, &publication, publish.expiry_s, ticket, publish.packet_id);
-        self.spend(made);
+        self.spend(weighted_fan_out(made, bytes.len()));
         batch.check_stall |= conn.backpressure().has_too_many_publishes();
         Ok(())
+    }
+
+    /// The deliveries that a packet would cause. 0 unless it is a valid PUBLISH.
+    #[cold]
+    pub(super) fn fan_out(&self, conn: &Conn, packet: &[u8]) -> usize {
+        if self.is_handshake() || !mqtt::is_publish(packet[0]) {
+            return 0;
+        }
+        let Ok(publish) = mqtt::decode_publish(packet, conn.version()) else { return 0 };
+        let topic = if publish.topic.is_empty() { self.aliased(publish.topic_alias) } else { publish.topic };
+        if topic.is_empty() || admission::check_topic(topic, conn.limits()).is_err() {
+            return 0;
+        }
+        weighted_fan_out(conn.context().service.fan_out(&conn.namespace().mount(topic)), packet.len())
     }
 
     /// The topic of an alias; empty: not defined.

@@ -143,3 +143,20 @@ fn the_cost_of_a_packet_beyond_its_turn_is_taken_off_the_next() {
         assert_eq!((turns, h.service.published.load(Ordering::Relaxed)), (expected, 2));
     }
 }
+
+#[test]
+fn a_hurried_turn_takes_a_few_cheap_publishes_and_leaves_the_rest() {
+    for (cost, expected) in [(0, 8), (200, 0)] {
+        let mut h = Harness::connected(Version::V311, Limits::default(), false);
+        h.service.cost.store(cost, Ordering::Relaxed);
+        let publishes = publish_bytes(Version::V311, "t", b"x", QoS::AtMostOnce, 0).repeat(20);
+        h.inbound.set_hurried(true);
+        h.inbound.begin_turn();
+        assert_eq!(h.inbound.feed(&h.conn, &publishes, 0), Flow::Yield);
+        assert_eq!(h.service.published.load(Ordering::Relaxed), expected);
+        h.inbound.set_hurried(false);
+        h.inbound.begin_turn();
+        assert_eq!(h.inbound.feed(&h.conn, &[], 0), Flow::Open);
+        assert_eq!(h.service.published.load(Ordering::Relaxed), 20);
+    }
+}
