@@ -1,5 +1,6 @@
 //! Decodes what a client sends, and calls the broker.
 
+mod aliases;
 mod authentication;
 mod connecting;
 mod partial;
@@ -16,6 +17,7 @@ use mqtt::{
 use smallvec::SmallVec;
 use state::{DeliveryStep, QueueSeq};
 
+use self::aliases::Aliases;
 use self::authentication::{Authentication, TOO_EARLY};
 use self::partial::Partial;
 use self::publishing::Pace;
@@ -101,8 +103,7 @@ pub struct Inbound {
 /// State that few connections have, or only at their end.
 #[derive(Debug, Default)]
 struct Rare {
-    /// Topics by alias minus one; empty: not defined.
-    aliases: Vec<Box<str>>,
+    aliases: Option<Box<Aliases>>,
     /// The client's own DISCONNECT.
     disconnect: Option<Ended>,
     authentication: Option<Authentication>,

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use accounting::{Priority, Reservation};
-use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
+use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, encode};
 
+use super::aliases::Aliases;
 use super::copies::Names;
 use super::sending::{Queued, Sending};
 use super::window::{Awaits, Unacknowledged, packet_id_of};
@@ -193,14 +194,13 @@ impl<'a> Sender<'a> {
     /// Calls the function `append_publish`, and reports the packet to traces and delivery events.
     #[inline]
     pub(super) fn append_publish(&mut self, outgoing: &Outgoing<'_>, copies: &Copies, now_ms: u64) -> bool {
-        let version = self.conn.version();
         let fits = match self.conn.tenant() {
-            None => append_publish(self.out, version, outgoing, (copies, Names::Global), now_ms),
+            None => append_publish(self.out, self.conn, outgoing, (copies, Names::Global), now_ms),
             // A topic outside the tenant has no form that its client could be sent.
             Some(tenant) => tenant.unmount(outgoing.publication.topic).is_some_and(|topic| {
                 let publication = &Publication { topic: &topic, ..*outgoing.publication };
                 let outgoing = Outgoing { publication, ..*outgoing };
-                append_publish(self.out, version, &outgoing, (copies, Names::Local), now_ms)
+                append_publish(self.out, self.conn, &outgoing, (copies, Names::Local), now_ms)
             }),
         };
         if fits {
@@ -261,14 +261,14 @@ fn left_s(left_ms: u64) -> u32 {
 /// Size [MQTT-3.1.2-24] or the limit of MQTT.
 fn append_publish(
     out: &mut Outbound,
-    version: Version,
+    conn: &Conn,
     outgoing: &Outgoing<'_>,
     (copies, names): (&Copies, Names),
     now_ms: u64,
 ) -> bool {
     let publication = outgoing.publication;
     let mut publish = PublishOut {
-        version,
+        version: conn.version(),
         message: publication,
         qos: outgoing.qos,
         dup: outgoing.dup,
@@ -281,7 +281,7 @@ fn append_publish(
     };
     if out.alias_maximum > 0 {
         let maximum = out.alias_maximum;
-        let aliases = out.sending().aliases.get_or_insert_default();
+        let aliases = out.sending().aliases.get_or_insert_with(|| Box::new(Aliases::new(conn)));
         publish.topic_alias = aliases.choose(publication.topic, maximum);
     }
     let maximum = out.maximum_packet();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mqtt::{DecodeError, Publication, QoS, ReasonCode, Version};
 use state::limits::weighted_fan_out;
 
-use super::{Batch, Inbound};
+use super::{Aliases, Batch, Inbound};
 use crate::acks::Receive;
 use crate::overload::Bucket;
 use crate::{Conn, Event, Metric, admission};
@@ -37,7 +37,7 @@ impl Inbound {
         let aliased = if publish.topic.is_empty() { self.aliased(publish.topic_alias).len() } else { 0 };
         self.keep_pace(conn, bytes.len() + aliased, batch.now_ms);
         if publish.topic_alias != 0 && !publish.topic.is_empty() {
-            self.define_alias(publish.topic_alias, publish.topic, limits.topic_alias_max)?;
+            self.define_alias(conn, publish.topic_alias, publish.topic)?;
         }
         let topic = match publish.topic_alias {
             0 => publish.topic,
@@ -110,24 +110,15 @@ impl Inbound {
 
     /// The topic of an alias; empty: not defined.
     fn aliased(&self, alias: u16) -> &str {
-        let aliases = self.rare.as_ref().map(|rare| &rare.aliases);
-        let topic = aliases.and_then(|aliases| aliases.get(usize::from(alias).checked_sub(1)?));
-        topic.map_or("", |topic| topic)
+        self.rare.as_ref().and_then(|rare| rare.aliases.as_ref()).map_or("", |aliases| aliases.topic(alias))
     }
 
-    fn define_alias(&mut self, alias: u16, topic: &str, maximum: u16) -> Result<(), DecodeError> {
-        if alias > maximum {
+    fn define_alias(&mut self, conn: &Conn, alias: u16, topic: &str) -> Result<(), DecodeError> {
+        if alias > conn.limits().topic_alias_max {
             return Err(bad_alias());
         }
-        let index = usize::from(alias) - 1;
         let aliases = &mut self.rare.get_or_insert_default().aliases;
-        if aliases.len() <= index {
-            aliases.resize_with(index + 1, Box::default);
-        }
-        if *aliases[index] != *topic {
-            aliases[index] = topic.into();
-        }
-        Ok(())
+        aliases.get_or_insert_with(|| Box::new(Aliases::new(conn))).define(alias, topic)
     }
 }
 

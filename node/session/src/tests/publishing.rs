@@ -323,3 +323,25 @@ fn a_subscription_waits_for_the_publishes_before_it() {
         }
     }
 }
+
+#[test]
+fn topic_aliases_are_charged_and_leave_memory_for_other_clients() {
+    const LIMIT: u64 = 4 << 20;
+    let mut h = Harness::connected(Version::V5, Limits::default(), false);
+    let memory = h.context.memory.clone();
+    memory.set_limit(LIMIT);
+    let mut define = |alias: u16, topic: &str| {
+        let publication = publication(topic, b"x", QoS::AtMostOnce, 0);
+        let publish =
+            PublishOut { topic_alias: Some((alias, true)), ..PublishOut::new(Version::V5, &publication) };
+        h.send(&encoded(|buf| _ = encode::publish(buf, &publish).expect("fits"))) == Flow::Open
+    };
+    let long = "x".repeat(60_000);
+    assert!(define(1, &long) && memory.usage().accounted() > 60_000);
+    assert!(define(1, "short") && memory.usage().accounted() < 100);
+    assert!(!(1..=64).all(|alias| define(alias, &long)));
+    assert!(memory.usage().accounted() < LIMIT / 2);
+    assert_eq!(h.take(), ["DISCONNECT 97"]);
+    h.inbound.end(&h.conn);
+    assert_eq!(memory.usage().accounted(), 0);
+}
