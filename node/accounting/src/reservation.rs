@@ -160,6 +160,13 @@ impl Reservation {
         Err(Exhausted)
     }
 
+    /// Whether its category and its owner hold next to nothing, so that a shortage is not their doing.
+    pub(crate) fn is_starved(&self) -> bool {
+        let usage = self.holder.account.usage();
+        let budget = usage.budget(self.category.class());
+        usage.of(self.category) < budget / 16 && self.held_by_owner() < budget / SMALL_OWNERS
+    }
+
     fn count_refusal(&self, usage: &MemoryUsage, priority: Priority, bytes: u64) {
         let Holder { account, refusals, .. } = self.holder.outermost();
         let counter: &AtomicU64 = match priority {

@@ -71,7 +71,8 @@ impl ReadScheduler {
 
     /// As [`Self::acquire`], and grows the empty reservation `page` to `max_bytes`, or less if memory is short.
     ///
-    /// Memory is reserved last, so that a long queue holds none, and no slot is held while waiting for it.
+    /// Memory is reserved last, so that a long queue holds none, and no slot is held while waiting for it. Stalled
+    /// subscribers can hold all buffers until they are evicted, so an owner that holds none gets a small page regardless.
     pub async fn acquire_with_memory(
         &self,
         owner: &Owner,
@@ -81,7 +82,7 @@ impl ReadScheduler {
     ) -> ReadSlot {
         let min_bytes = PAGE_MIN_BYTES.min(max_bytes);
         let mut slot = self.acquire(owner, lane).await;
-        if page.try_grow(min_bytes).is_err() {
+        if page.try_grow(min_bytes).is_err() && !page.is_starved() {
             drop(slot);
             page.grow(min_bytes).await;
             slot = self.acquire(owner, lane).await;
@@ -184,10 +185,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_buffers_of_others_do_not_hold_up_a_read() {
+        let (scheduler, account) = (ReadScheduler::default(), MemoryAccount::new(100 << 20));
+        let greedy = Owner::User("greedy".into());
+        let mut stalled = account.reservation(Category::Outbound, &greedy);
+        stalled.resize(account.usage().budget(Class::Buffer));
+        for (owner, expected) in [(Owner::Node, PAGE_MIN_BYTES), (greedy, 0)] {
+            let mut page = account.reservation(Category::Replays, &owner);
+            drop(poll(pin!(scheduler.acquire_with_memory(&owner, Lane::Indexed, &mut page, 4 << 20))));
+            assert_eq!(page.bytes(), expected);
+        }
+    }
+
+    #[tokio::test]
     async fn a_read_waits_for_memory_without_a_slot_and_gets_a_smaller_page() {
         let (scheduler, account, owner) =
             (ReadScheduler::default(), MemoryAccount::new(100 << 20), Owner::Node);
-        let mut other = account.reservation(Category::Outbound, &Owner::User("other".into()));
+        let mut other = account.reservation(Category::Replays, &Owner::User("other".into()));
         other.resize(account.usage().budget(Class::Buffer));
         let mut page = account.reservation(Category::Replays, &owner);
         {
