@@ -148,13 +148,18 @@ impl MemoryUsage {
         self.categories.iter().sum()
     }
 
+    /// What the node uses, accounted or not.
+    pub fn total(&self) -> u64 {
+        self.accounted() + self.unaccounted
+    }
+
     /// How much `class` may hold, given what the rest of the node uses.
     pub fn budget(&self, class: Class) -> u64 {
         let Some(Bounds { min, max, ceiling }) = class.bounds().filter(|_| self.limit > 0) else {
             return u64::MAX;
         };
         let part = |percent: u64| self.limit / 100 * percent;
-        let others = self.accounted() + self.unaccounted - self.of_class(class);
+        let others = self.total() - self.of_class(class);
         part(ceiling).saturating_sub(others).clamp(part(min), part(max))
     }
 
@@ -168,7 +173,7 @@ impl MemoryUsage {
         if self.limit == 0 {
             return u64::MAX;
         }
-        (self.limit / 100 * OVERDRAFT_CEILING).saturating_sub(self.accounted() + self.unaccounted)
+        (self.limit / 100 * OVERDRAFT_CEILING).saturating_sub(self.total())
     }
 
     /// What is left of the budget of `class`.

@@ -122,7 +122,11 @@ impl Replica for Applier {
 
     fn backpressure(&self) -> Option<BoxFuture<'static, ()>> {
         let (backlogs, is_replaying) = (&self.0.backlogs, self.0.is_recovering());
-        backlogs.must_wait(is_replaying).then(|| backlogs.clone().wait_for_room(is_replaying).boxed())
+        if backlogs.must_wait(is_replaying) {
+            return Some(backlogs.clone().wait_for_room(is_replaying).boxed());
+        }
+        let node = &self.0.node;
+        node.are_views_bloated().then(|| node.clone().yield_to_views().boxed())
     }
 
     fn takes_long(&self, command: &Command) -> bool {

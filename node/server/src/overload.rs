@@ -140,8 +140,7 @@ impl Watched {
         let memory = &self.context.memory;
         memory.set(Category::Connections, self.context.counters.get(Metric::SocketBytes));
         memory.set_resident(anonymous);
-        let usage = memory.usage();
-        let used = usage.accounted() + usage.unaccounted;
+        let used = memory.usage().total();
         overload.loop_lag_us.store(loops.as_micros() as u64, Ordering::Relaxed);
         overload.consensus_lag_us.store(consensus.as_micros() as u64, Ordering::Relaxed);
         overload.loop_lags.observe(loops);

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use broker::{Inspection, UNREADABLE_REMEDY, audit, list_consumers};
+use broker::{Broker, Inspection, UNREADABLE_REMEDY, audit, list_consumers};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde_json::json;
@@ -36,6 +36,8 @@ const STALL: Duration = Duration::from_secs(60);
 /// Size of a chunk, and how many chunks may wait to be sent.
 const PIECE_BYTES: usize = 256 << 10;
 const PIECES: usize = 4;
+const BLOATED: &str =
+    "too much changed during the backup for this node's memory; repeat it at a quieter time, or add memory";
 
 /// Sends the replicated state as of one moment after the request.
 pub async fn make(
@@ -71,7 +73,8 @@ pub async fn make(
         feature_level: state.feature_level(),
     };
     let (sender, pieces) = mpsc::channel(PIECES);
-    let mut outgoing = Outgoing { to: sender, runtime: Handle::current(), bytes: 0 };
+    let mut outgoing =
+        Outgoing { to: sender, broker: member.broker.clone(), runtime: Handle::current(), bytes: 0 };
     env::spawn(env::blocking(move || {
         let mut to = BufWriter::with_capacity(PIECE_BYTES, &mut outgoing);
         let written = backup::write(&header, &state, pin.store(), &mut to).and_then(|()| to.flush());
@@ -84,7 +87,7 @@ pub async fn make(
             written.as_ref().copied().map_err(|e| e as _),
         );
         // Before the caller learns of a failure, since it then repeats the request to get the reason.
-        drop(turn);
+        drop((turn, state));
         if let Err(error) = written {
             // Abort the response, so that the caller sees that the backup is incomplete.
             let _ = outgoing.runtime.block_on(outgoing.to.send(Err(error)));
@@ -137,6 +140,7 @@ pub async fn restore(
 /// Sends a backup to the caller. Blocks while the caller is slower.
 struct Outgoing {
     to: mpsc::Sender<io::Result<Bytes>>,
+    broker: Arc<Broker>,
     runtime: Handle,
     bytes: u64,
 }
@@ -144,7 +148,14 @@ struct Outgoing {
 impl Write for Outgoing {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sending = tokio::time::timeout(STALL, self.to.send(Ok(Bytes::copy_from_slice(bytes))));
-        match self.runtime.block_on(sending) {
+        let sent = self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.broker.node.views_bloated() => Err(io::Error::new(io::ErrorKind::OutOfMemory, BLOATED)),
+                sent = sending => Ok(sent),
+            }
+        });
+        match sent? {
             Ok(Ok(())) => {
                 self.bytes += bytes.len() as u64;
                 Ok(bytes.len())

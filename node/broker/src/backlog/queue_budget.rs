@@ -41,7 +41,7 @@ impl QueueBudget {
     pub fn update(&self) {
         self.account.set(Category::Queues, self.queues.footprint_bytes());
         let usage = self.account.usage();
-        let others = usage.accounted() + usage.unaccounted - usage.of(Category::Queues);
+        let others = usage.total() - usage.of(Category::Queues);
         let part = |percent: u64| usage.limit / 100 * percent;
         let available = match usage.limit {
             0 => u64::MAX,

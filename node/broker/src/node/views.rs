@@ -1,6 +1,8 @@
 //! Frozen views of the replicated state, and the replacement of that state by a snapshot.
 
 use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use state::{FrozenBacklogs, State};
@@ -16,6 +18,10 @@ use super::LocalNode;
 /// a snapshot or a survey, while a slow backup must not keep the node from catching up.
 const RELEASE_BYTES_PER_SECOND: usize = 16 << 20;
 const RELEASE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// Views are blamed for a node's memory only if that has grown by this fraction of the limit while they were open.
+const GROWTH_DIVISOR: u64 = 16;
+/// How long each log entry waits for such views. Not until they are freed, because their holders may wait for `apply`.
+const BLOAT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A frozen part of the state, which may be dropped on any thread.
 ///
@@ -54,6 +60,8 @@ impl<T: Send + 'static> Drop for View<T> {
 pub(super) struct Views {
     /// Has a receiver for each view that has not been freed.
     open: watch::Sender<()>,
+    /// The memory of the node when it last had no view.
+    baseline_bytes: AtomicU64,
     /// Counts the replacements of the state. Changes under the state's write lock.
     generation: watch::Sender<u64>,
 }
@@ -81,7 +89,34 @@ impl LocalNode {
     pub(crate) fn view<T: Send + 'static>(&self, state: &State, freeze: impl FnOnce(&State) -> T) -> View<T> {
         // The message store would delete every record.
         assert!(!state.is_placeholder(), "a placeholder is never frozen");
+        if self.views.open.is_closed() {
+            self.views.baseline_bytes.store(self.memory.usage().total(), Ordering::Relaxed);
+        }
         View { frozen: Some((freeze(state), self.views.open.subscribe())), runtime: self.runtime.clone() }
+    }
+
+    /// Whether views keep so many old versions alive that the node is about to run out of memory. The state may take more
+    /// than half of it, so a complete second copy does not fit.
+    #[inline]
+    pub(crate) fn are_views_bloated(&self) -> bool {
+        if self.views.open.is_closed() {
+            return false;
+        }
+        let usage = self.memory.usage();
+        let growth = usage.total().saturating_sub(self.views.baseline_bytes.load(Ordering::Relaxed));
+        usage.free_with_overdraft() == 0 && growth > usage.limit / GROWTH_DIVISOR
+    }
+
+    /// Slows `apply` down, so that a snapshot ends before it has grown much more.
+    pub(crate) async fn yield_to_views(self: Arc<Self>) {
+        let _ = tokio::time::timeout(BLOAT_PAUSE, self.views.open.closed()).await;
+    }
+
+    /// Completes when a view that can be given up must be, for lack of memory.
+    pub async fn views_bloated(&self) {
+        while !self.are_views_bloated() {
+            tokio::time::sleep(BLOAT_PAUSE).await;
+        }
     }
 
     /// Runs `walk` on the blocking pool, with a view of the current backlogs.

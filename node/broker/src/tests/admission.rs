@@ -234,3 +234,20 @@ async fn the_smallest_member_bounds_the_state_until_it_is_removed() {
     bench.settle().await;
     assert_eq!(connack(&mut bench, &connect("a-client-that-comes-late", KEPT)).await, "CONNACK 00");
 }
+
+#[tokio::test]
+async fn apply_yields_to_a_snapshot_only_while_that_grows_beyond_the_limit() {
+    use cluster::raft::Replica as _;
+
+    let bench = small_node().await;
+    let (node, applier) = (&bench.broker(A).node, crate::Applier(bench.broker(A).clone()));
+    for (before, after, yields) in [(80, 105, false), (80, 111, true), (120, 121, false)] {
+        node.memory.set_resident(LIMIT_BYTES / 100 * before);
+        let snapshot = applier.snapshot();
+        node.memory.set_resident(LIMIT_BYTES / 100 * after);
+        assert_eq!(applier.backpressure().is_some(), yields, "{before} to {after}");
+        drop(snapshot);
+        node.views_freed().await;
+        assert!(applier.backpressure().is_none());
+    }
+}
