@@ -17,6 +17,9 @@ pub(crate) const HELD_PER_FREE: u64 = 8;
 /// Clients that drain may take the node this far, in percent of the limit: 88 % of the container by default.
 const OVERDRAFT_CEILING: u64 = 110;
 
+/// What a busy node needs besides its state, however small it is: the log, the store, and the minimum of buffers.
+const WORKING_BYTES: u64 = 128 << 20;
+
 /// How much of `free` bytes an owner that holds `held` may take.
 pub fn share_of(free: u64, held: u64) -> u64 {
     // Solves held + x = HELD_PER_FREE * (free - x).
@@ -39,12 +42,15 @@ struct Bounds {
 }
 
 impl Class {
-    const fn bounds(self) -> Option<Bounds> {
+    fn bounds(self, limit: u64) -> Option<Bounds> {
         match self {
+            _ if limit == 0 => None,
             // The minimum lets backlogs drain on a node that is full of state.
             Self::Buffer => Some(Bounds { min: 6, max: 25, ceiling: 80 }),
-            // The maximum leaves room in the container for a frozen view, which may grow into a second copy.
-            Self::State => Some(Bounds { min: 0, max: 55, ceiling: 85 }),
+            Self::State => {
+                let max = 100_u64.saturating_sub(100 * WORKING_BYTES / limit).clamp(55, 82);
+                Some(Bounds { min: 0, max, ceiling: 95 })
+            }
             Self::Connection => Some(Bounds { min: 0, max: 100, ceiling: 100 }),
             Self::System => None,
         }
@@ -155,7 +161,7 @@ impl MemoryUsage {
 
     /// How much `class` may hold, given what the rest of the node uses.
     pub fn budget(&self, class: Class) -> u64 {
-        let Some(Bounds { min, max, ceiling }) = class.bounds().filter(|_| self.limit > 0) else {
+        let Some(Bounds { min, max, ceiling }) = class.bounds(self.limit) else {
             return u64::MAX;
         };
         let part = |percent: u64| self.limit / 100 * percent;
@@ -165,7 +171,7 @@ impl MemoryUsage {
 
     /// The budget of `class` on a node that uses nothing else.
     pub fn max_budget(&self, class: Class) -> u64 {
-        class.bounds().filter(|_| self.limit > 0).map_or(u64::MAX, |bounds| self.limit / 100 * bounds.max)
+        class.bounds(self.limit).map_or(u64::MAX, |bounds| self.limit / 100 * bounds.max)
     }
 
     /// What is left until the node refuses even the clients that drain.

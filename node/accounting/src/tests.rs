@@ -178,3 +178,13 @@ fn any_number_of_a_tenants_clients_leave_room_for_other_tenants() {
     drop(held);
     assert!(account.holders.lock().is_empty());
 }
+
+#[test]
+fn state_gets_two_thirds_of_a_container_unless_that_is_small() {
+    for (container_mib, percent) in [(128_u64, 44), (512, 55), (1_024, 65), (65_536, 65)] {
+        let account = MemoryAccount::new((container_mib << 20) / 5 * 4);
+        account.set_resident(20 << 20);
+        let budget = account.usage().budget(Class::State);
+        assert_eq!((budget + 1_000) * 100 / (container_mib << 20), percent);
+    }
+}

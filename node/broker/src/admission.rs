@@ -26,13 +26,11 @@ pub(crate) const NO_MEMORY: &str = "the memory for sessions and subscriptions is
 const CONNECTION_BYTES: u64 = 1 << 10;
 /// How much of the headroom a connection may use for subscriptions, and again for its will.
 const HEADROOM_PER_CONNECTION_BYTES: u64 = 32 << 10;
-/// The headroom is this fraction of the maximum budget, on top of it.
-const HEADROOM_DIVISOR: u64 = 4;
+/// The headroom is this fraction of the memory that the maximum budget leaves.
+const HEADROOM_FRACTION: f64 = 0.3;
 /// A node's clean subscriptions may always take this fraction of the maximum budget. The state can exceed even the
 /// headroom: after an upgrade, or when the limit is lowered.
 const CLEAN_MIN_DIVISOR: u64 = 32;
-/// A user that holds less than this fraction of the maximum budget is not affected when the budget shrinks.
-const SMALL_USER_DIVISOR: u64 = 256;
 /// Snapshots and copy-on-write copy a session as a whole, so its filters get at most this fraction of the maximum budget.
 const SESSION_DIVISOR: u64 = 16;
 /// Shorter filters are exempt from that: `limits.max_subscriptions_per_client` bounds them.
@@ -326,21 +324,16 @@ impl StateAdmission {
         let _granting = self.granting.lock();
         let usage = self.node.memory.usage();
         let used = Used::new(&usage, state, local);
-        let with_headroom = |max: u64| max.saturating_add(max / HEADROOM_DIVISOR);
         let (max, pending) = (usage.max_budget(Class::State), reservation.held_by_owner());
         // Charges ignore sharing, so they can add up to more than there is.
         let of_tenant = owner.tenant().map_or(0, |tenant| state.tenant_charged_bytes(tenant));
         let held = held_within_tenant(held as u64 + pending, of_tenant).min(used.total);
         let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
-        let mut share = share_of(used.free(usage.budget(Class::State), others.current), held);
-        // Other workloads can shrink the budget below what is held. Client IDs are free, so anonymous clients
-        // could not be told from a flood.
-        if matches!(owner, Owner::User(_)) {
-            let unshrunk = share_of(used.free(max, others.max), held).min(usage.free(Class::Connection));
-            share = share.max(unshrunk.min((least_max / SMALL_USER_DIVISOR).saturating_sub(held)));
-        }
+        // Other nodes report only their budgets, so a smaller one gets this node's proportion.
+        let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
+        let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
         let bytes = take(Room {
-            share,
+            share: share_of(used.free(usage.budget(Class::State), others.current), held),
             headroom: share_of(used.free(with_headroom(max), with_headroom(others.max)), held).min(overdraft),
             clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
             session_text: least_max / SESSION_DIVISOR,

@@ -127,21 +127,12 @@ async fn a_greedy_client_leaves_room_and_its_memory_is_released() {
 }
 
 #[tokio::test]
-async fn a_small_user_is_admitted_while_other_workloads_shrink_the_budget() {
-    let mut bench = Bench::without_network(1).await;
-    let memory = bench.broker(A).node.memory.clone();
-    memory.set_limit(100 * LIMIT_BYTES);
-    memory.set_resident(90 * LIMIT_BYTES);
-    assert_eq!(connack(&mut bench, &connect("anonymous", KEPT)).await, "CONNACK 97");
-
-    bench.set_access(A, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
-    let mut small = bench.connected(A, &Connect { username: Some("small"), ..connect("small", KEPT) }).await;
-    let long = "x".repeat(20_000);
-    small.subscribe("a/+/c", Q1);
-    small.subscribe(&long, Q1);
-    bench.settle().await;
-    let state = bench.broker(A).state();
-    assert_eq!(["a/+/c", &long].map(|filter| state.sessions().is_subscribed("small", filter)), [true, false]);
+async fn state_is_admitted_until_other_workloads_have_almost_filled_the_node() {
+    let mut bench = small_node().await;
+    for (percent, answer) in [(90, "CONNACK 00"), (96, "CONNACK 97")] {
+        bench.broker(A).node.memory.set_resident(LIMIT_BYTES / 100 * percent);
+        assert_eq!(connack(&mut bench, &connect(&percent.to_string(), KEPT)).await, answer);
+    }
 }
 
 #[tokio::test]

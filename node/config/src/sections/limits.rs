@@ -35,7 +35,7 @@ section! {
         /// Publish rate limit per client, in bytes per second. Works like max_publish_rate.
         #[applies(Reload)]
         max_publish_bytes_rate: u64 = 0;
-        /// Memory limit, in bytes. Sessions, subscriptions, and retained and delayed messages get up to 55%;
+        /// Memory limit, in bytes. Sessions, subscriptions, and retained and delayed messages get up to 82%;
         /// more are rejected. At 80%, publishers' windows shrink; at 100%, new connections are rejected unless
         /// they resume a session. Existing connections stay open. 0: 80% of cgroup or system memory. Message
         /// limits derived from this value change on the next restart.
