@@ -34,6 +34,8 @@ pub struct Report {
     pub reconnects: Vec<Duration>,
     /// The time from SUBSCRIBE to the last message of `last:50`.
     pub histories: Vec<Duration>,
+    /// The time to the PUBACK of a message that bypasses the log, for a clean subscriber on another node.
+    pub forwards: Vec<Duration>,
     /// The outcomes of all connections other than the publisher's.
     pub visits: Tally,
     /// Acknowledged messages that did not reach the offline session, the stream and the connected subscriber.
@@ -46,7 +48,7 @@ impl Report {
     }
 
     pub fn longest_wait(&self) -> Duration {
-        [&self.pubacks, &self.reconnects, &self.histories]
+        [&self.pubacks, &self.reconnects, &self.histories, &self.forwards]
             .into_iter()
             .flatten()
             .copied()
@@ -106,6 +108,7 @@ impl Bystander {
         let at = site.mqtt;
         subscribed(at, &options(&name, "offline").persistent(), &name)?.disconnect()?;
         let mut live = subscribed(site.leader_mqtt, &options(&name, "live"), &name)?;
+        subscribe(&mut live, &format!("{name}/direct"))?;
         let mut publisher = Publisher { name: name.clone(), ..Publisher::default() };
         let mut client = Client::connect(at, &options(&name, "publisher"))?;
         (0..HISTORY).try_for_each(|_| publisher.send(&mut client))?;
@@ -132,7 +135,7 @@ impl Bystander {
     pub fn finish(self) -> Report {
         let Bystander { name, at, publisher, live, visitor } = self;
         let Publisher { acknowledged, pubacks, tally: publishes, .. } = publisher.stop();
-        let Visitor { reconnects, histories, tally: mut visits, .. } = visitor.stop();
+        let Visitor { reconnects, histories, forwards, tally: mut visits, .. } = visitor.stop();
         let mut missing = |role: &str, client: mqtt::Result<Client>, received: Numbers| {
             let mut missing = &acknowledged - &received;
             let result = client.and_then(|mut client| {
@@ -156,7 +159,7 @@ impl Bystander {
         let stream = missing("stream", stream, Numbers::new());
         let (client, received) = live.stop();
         let lost = [offline, stream, missing("live subscriber", client, received)];
-        Report { pubacks, publishes, reconnects, histories, visits, lost }
+        Report { pubacks, publishes, reconnects, histories, forwards, visits, lost }
     }
 }
 
@@ -231,15 +234,18 @@ struct Visitor {
     name: String,
     reconnects: Vec<Duration>,
     histories: Vec<Duration>,
+    forwards: Vec<Duration>,
     tally: Tally,
 }
 
 impl Visitor {
     fn run(mut self, at: SocketAddr, stop: &Stop) -> Self {
         for visit in (0..).take_while(|_| !stop.is_requested()) {
-            for (what, result) in
-                [("reconnect", self.reconnect(at, visit)), ("last:50", self.read_history(at))]
-            {
+            for (what, result) in [
+                ("reconnect", self.reconnect(at, visit)),
+                ("last:50", self.read_history(at)),
+                ("forward", self.forward(at)),
+            ] {
                 match result {
                     Ok(()) => self.tally.accepted += 1,
                     Err(error) => self.tally.refuse(format_args!("{what}: {error}")),
@@ -255,6 +261,16 @@ impl Visitor {
         let client = subscribed(at, &options(&self.name, "visitor").persistent(), &filter)?;
         self.reconnects.push(start.elapsed());
         client.disconnect()
+    }
+
+    fn forward(&mut self, at: SocketAddr) -> mqtt::Result<()> {
+        let mut client = Client::connect(at, &options(&self.name, "direct"))?;
+        let (start, topic, payload) =
+            (Instant::now(), format!("{}/direct", self.name), payload(u64::MAX).into());
+        client.send_publish(&Publish { topic, payload, qos: 1, id: 1, ..Publish::default() })?;
+        let code = client.next_puback(ANSWER_TIMEOUT)?.code;
+        self.forwards.push(start.elapsed());
+        if code >= 0x80 { Err(Error::Refused(code)) } else { client.disconnect() }
     }
 
     fn read_history(&mut self, at: SocketAddr) -> mqtt::Result<()> {

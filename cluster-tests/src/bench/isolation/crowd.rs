@@ -97,10 +97,11 @@ pub fn run(site: Site<'_>, crowd: &Crowd, index: usize, schedule: Schedule) -> i
         churn: crowd.choice("churn"),
         window: if crowd.choice("publish") == "none" { 0 } else { crowd.number("window") },
     };
+    let transports = if crowd.choice("node") == "leader" { site.leader_transports } else { site.transports };
     let mut driver = Driver {
         crowd,
         index,
-        target: *site.transports.iter().find(is_chosen).expect("a node has all transports"),
+        target: *transports.iter().find(is_chosen).expect("a node has all transports"),
         habits,
         packets: Packets::new(site, crowd, index),
         poll: Poll::new()?,

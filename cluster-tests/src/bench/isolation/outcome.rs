@@ -139,15 +139,17 @@ impl Display for Outcome {
             }
         }
         self.greedy.iter().try_for_each(|tally| writeln!(f, "- greedy: {tally}"))?;
-        let bystander::Report { pubacks, publishes, reconnects, histories, visits, lost } = &self.bystander;
+        let bystander::Report { pubacks, publishes, reconnects, histories, forwards, visits, lost } =
+            &self.bystander;
         let times = |times: &[Duration]| [0.5, 0.99, 1.0].map(|share| ms(quantile(times, share))).join(" / ");
         let [offline, stream, live] = lost;
         writeln!(f, "- bystander's publishes: {publishes}; p50 / p99 / max {}", times(pubacks))?;
         writeln!(
             f,
-            "- bystander's visits: {visits}; reconnect {}; last:50 {}",
+            "- bystander's visits: {visits}; reconnect {}; last:50 {}; forward {}",
             times(reconnects),
-            times(histories)
+            times(histories),
+            times(forwards)
         )?;
         write!(
             f,

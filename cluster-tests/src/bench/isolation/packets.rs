@@ -17,6 +17,7 @@ pub struct Packets<'a> {
     pub version: Version,
     pub qos: u8,
     topics: usize,
+    padding: String,
     template: &'static str,
     property: &'static str,
     message: Publish,
@@ -43,6 +44,7 @@ impl<'a> Packets<'a> {
             version: if crowd.choice("protocol") == "v5" { Version::V5 } else { Version::V311 },
             qos,
             topics: site.scaled(crowd.number("topics")),
+            padding: "x".repeat(crowd.number("padding")),
             template: crowd.choice("publish"),
             property: crowd.choice("property"),
             message: Publish { payload, qos, retain, ..Publish::default() },
@@ -77,7 +79,7 @@ impl<'a> Packets<'a> {
         if template == "none" {
             return Vec::new();
         }
-        let padding = "x".repeat(self.crowd.number("padding"));
+        let padding = &self.padding;
         let level = if template.contains('+') { "+" } else { "more" };
         let more = (1..self.crowd.number("filters")).map(|n| format!("site/{level}/{client}-{n}{padding}"));
         std::iter::once(template.replace('N', &client.to_string())).chain(more).collect()
@@ -107,7 +109,7 @@ impl<'a> Packets<'a> {
 
     pub fn publish(&mut self, client: usize, sent: usize, out: &mut Vec<u8>) {
         let topic = self.template.replace('N', &client.to_string());
-        self.message.topic = topic.replace('K', &(self.published % self.topics).to_string());
+        self.message.topic = topic.replace('K', &format!("{}{}", self.published % self.topics, self.padding));
         self.message.id = if self.qos == 0 { 0 } else { 1 + (sent % 50_000) as u16 };
         let with = |id, value| Props::default().with(id, value);
         self.message.props = match self.property {
@@ -115,7 +117,7 @@ impl<'a> Packets<'a> {
             "user" => Props(vec![(prop::USER_PROPERTY, Prop::Pair("trace".into(), "x".repeat(40))); 10]),
             "response" => with(prop::RESPONSE_TOPIC, Prop::Str("site/0/reply".into()))
                 .with(prop::CORRELATION_DATA, Prop::Bytes(vec![0; 16])),
-            "alias" => with(prop::TOPIC_ALIAS, Prop::U16(1 + (sent % 8) as u16)),
+            "alias" => with(prop::TOPIC_ALIAS, Prop::U16(1 + (sent % 64) as u16)),
             "msg-id" => with(prop::USER_PROPERTY, Prop::Pair("msg-id".into(), self.published.to_string())),
             _ => Props::default(),
         };

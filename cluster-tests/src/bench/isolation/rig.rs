@@ -63,6 +63,7 @@ impl Rig {
             transports: cluster.transports(busy),
             api: cluster.api(busy),
             leader_mqtt: cluster.mqtt(leader),
+            leader_transports: cluster.transports(leader),
             spare: cluster.container(spare),
             scale: self.scale,
         }

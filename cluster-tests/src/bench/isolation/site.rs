@@ -18,11 +18,12 @@ const SALT: &str = "twelve bytes";
 
 #[derive(Clone, Copy)]
 pub struct Site<'a> {
-    /// The follower that serves the greedy clients and most of the bystander's, so that they compete for its resources.
+    /// The follower that serves most of the greedy clients and of the bystander's, so that they compete for its resources.
     pub mqtt: SocketAddr,
     pub transports: [Transport; 4],
     pub api: SocketAddr,
     pub leader_mqtt: SocketAddr,
+    pub leader_transports: [Transport; 4],
     /// The other follower, which has no clients.
     pub spare: &'a Container,
     pub scale: f64,

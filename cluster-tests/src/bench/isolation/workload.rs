@@ -30,10 +30,12 @@ impl Dimension {
     }
 }
 
-/// In topics and filters, `N` is the client's number, and `K` cycles through `topics`.
+/// In topics and filters, `N` is the client's number, and `K` cycles through `topics`. `padding` lengthens `K`
+/// and the additional filters.
 const DIMENSIONS: &[Dimension] = &[
     Dimension::new("clients", 75, &["1", "10", "200", "1000", "4000", "9000"]),
     Dimension::new("start", 30, &["early", "late"]),
+    Dimension::new("node", 35, &["follower", "leader"]),
     Dimension::new("transport", 20, &["tcp", "ws", "tls", "wss"]),
     Dimension::new("protocol", 25, &["v5", "v311"]),
     Dimension::new("session", 55, &["clean", "persistent", "expiring"]),
