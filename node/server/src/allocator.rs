@@ -3,11 +3,49 @@
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
 
 use libmimalloc_sys as mi;
 
 /// Every block of mimalloc is aligned at least this far.
 const NATURAL_ALIGN: usize = size_of::<usize>();
+
+unsafe extern "C" {
+    // The crate declares these only with a feature that adds a dependency.
+    safe fn mi_collect(force: bool);
+    fn mi_option_get(option: c_int) -> c_long;
+    fn mi_option_set(option: c_int, value: c_long);
+}
+
+/// `mi_option_purge_delay`, in milliseconds.
+const PURGE_DELAY: c_int = 15;
+
+/// While this exists, freed pages go back to the system at once. By default mimalloc keeps them for a second, which saves
+/// page faults, but makes a node that churns through large buffers a third larger.
+pub(crate) struct EagerPurge {
+    usual_delay_ms: c_long,
+}
+
+impl EagerPurge {
+    pub(crate) fn begin() -> Self {
+        // Without a delay, the pages that are waiting already would never be purged.
+        mi_collect(true);
+        // SAFETY: the option exists, and is one word, which mimalloc reads anew for each purge.
+        unsafe {
+            let usual_delay_ms = mi_option_get(PURGE_DELAY);
+            // A negative delay means that the operator has disabled purging.
+            mi_option_set(PURGE_DELAY, usual_delay_ms.min(0));
+            Self { usual_delay_ms }
+        }
+    }
+}
+
+impl Drop for EagerPurge {
+    fn drop(&mut self) {
+        // SAFETY: as in `begin`.
+        unsafe { mi_option_set(PURGE_DELAY, self.usual_delay_ms) }
+    }
+}
 
 /// mimalloc, which gets an alignment only if that exceeds the natural one.
 ///
@@ -97,6 +135,23 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_eager_purge_returns_a_freed_buffer_at_once() {
+        let anonymous = || crate::memory::resident_and_anonymous_bytes().unwrap().1;
+        let layout = Layout::from_size_align(24 << 20, NATURAL_ALIGN).unwrap();
+        let purge = EagerPurge::begin();
+        assert_eq!(purge.usual_delay_ms, 1_000, "mimalloc has renumbered its options");
+        // SAFETY: the size is not zero, and the block is used within its layout and freed once.
+        let peak = unsafe {
+            let block = Allocator.alloc(layout);
+            block.write_bytes(1, layout.size());
+            let peak = anonymous();
+            Allocator.dealloc(block, layout);
+            peak
+        };
+        assert!(anonymous() + (16 << 20) < peak);
     }
 
     /// The smallest distance between blocks of this size.

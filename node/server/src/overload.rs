@@ -138,7 +138,10 @@ impl Watched {
         let (loops, consensus) = (server.longest_turn(), pulse.take());
         overload.resident_bytes.store(resident, Ordering::Relaxed);
         let memory = &self.context.memory;
-        memory.set(Category::Connections, self.context.counters.get(Metric::SocketBytes));
+        memory.set(
+            Category::Connections,
+            self.context.counters.get(Metric::SocketBytes) + session::pool::idle_bytes(),
+        );
         memory.set_resident(anonymous);
         let used = memory.usage().total();
         overload.loop_lag_us.store(loops.as_micros() as u64, Ordering::Relaxed);

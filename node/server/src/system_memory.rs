@@ -3,16 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use accounting::{Category, MemoryAccount};
+use accounting::{Category, MemoryAccount, MemoryUsage};
 use broker::Broker;
 use cluster::peer::forward::Forwarder;
 use cluster::raft::{Proposer, RaftLog};
 use tokio::sync::watch;
 use util::env;
 
+use crate::allocator::EagerPurge;
+
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A queue still takes a few messages of the default maximum size.
 const QUEUE_BYTES_MIN: usize = 8 << 20;
+/// Eager purging outlasts its cause by so many reports, since it removes that cause itself.
+const PURGE_REPORTS: u32 = 40;
 
 /// The bound of the proposal queue, and of the queue for each other node: `default_bytes`, or less on a small node.
 pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize {
@@ -20,6 +24,12 @@ pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize
         Ok(0) | Err(_) => default_bytes,
         Ok(share) => share.max(QUEUE_BYTES_MIN).min(default_bytes),
     }
+}
+
+/// Whether the allocator's free pages matter. They are not measured during the replay at a start, which can free hundreds of
+/// megabytes per second, so a large state is reason enough.
+fn needs_eager_purge(usage: &MemoryUsage) -> bool {
+    usage.limit > 0 && (usage.unaccounted > usage.limit / 10 || usage.accounted() > usage.limit / 2)
 }
 
 /// These structures count their own bytes. Sampling them keeps the account off their hot paths.
@@ -35,6 +45,7 @@ impl SystemMemory {
         let Self { broker, log, proposer, forwarder } = self;
         let (account, messages) = (&broker.node.memory, broker.backlogs.store());
         let mut ticks = env::ticks(REPORT_INTERVAL);
+        let (mut purge, mut purge_reports) = (None, 0_u32);
         loop {
             tokio::select! {
                 biased;
@@ -47,6 +58,16 @@ impl SystemMemory {
             let queued_bytes = proposer.memory_bytes() + forwarder.stats().queued_bytes;
             let snapshot_bytes = broker.state().memory().superseded as u64;
             account.set(Category::Log, log.memory_bytes() + queued_bytes + snapshot_bytes);
+            purge_reports = if needs_eager_purge(&account.usage()) {
+                PURGE_REPORTS
+            } else {
+                purge_reports.saturating_sub(1)
+            };
+            if purge_reports == 0 {
+                purge = None;
+            } else if purge.is_none() {
+                purge = Some(env::blocking(EagerPurge::begin).await);
+            }
         }
     }
 }
