@@ -146,9 +146,10 @@ impl Broker {
     pub fn new(services: NodeServices, config: BrokerConfig) -> Arc<Self> {
         let (store, peers) = (services.messages.clone(), services.peers.clone());
         let node = LocalNode::new(services);
-        let backlogs = Backlogs::new(&node, store, peers, config.backlog);
         let (observers, log_ins, stamps) = (Arc::default(), Arc::default(), SenderStamps::new(&node));
         let index = Arc::new(IndexLock::new(SubscriberIndex::new(&node.memory)));
+        let pacer = Pacer::new(&node, &index, Path::Log);
+        let backlogs = Backlogs::new(&node, &pacer, store, peers, config.backlog);
         let admission = StateAdmission::new(&node, &index);
         let quotas = QuotaEnforcer::new(&node);
         let acl = Acl::new(&node, &observers, config.permissions);
@@ -158,7 +159,6 @@ impl Broker {
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
         let delayed = DelayedMessages::new(&node, &index, &acl, &observers, config.delayed);
-        let pacer = Pacer::new(&node, &index, Path::Log);
         let publisher = Publisher::new(
             &node,
             &gate,

@@ -13,8 +13,9 @@ use std::time::Duration;
 use accounting::{Category, Class, FairQueue, Owner};
 use parking_lot::{Mutex, MutexGuard};
 use session::{Conn, Path};
-use state::limits::{FAN_OUT_MAX, REPLAY_VISITS_MAX, weighted_fan_out};
+use state::limits::{ENTRIES_PER_DELIVERY, FAN_OUT_MAX, REPLAY_VISITS_MAX, weighted_fan_out};
 use state::{Claim, Command, Incarnation, Release, WillFate};
+use tokio::sync::oneshot;
 use util::batch::{Flush, flush_later};
 use util::env;
 
@@ -23,8 +24,10 @@ use crate::node::clients::owner_of;
 use crate::node::log::Log;
 use crate::subscribe::index::IndexLock;
 
-/// A command with a smaller fan-out needs no permit.
+/// A command with a smaller fan-out needs no permit while the proposer's queue is short.
 const FAN_OUT_EXEMPT: usize = 64;
+/// A smaller fan-out never counts.
+const FAN_OUT_TRIVIAL: usize = 4;
 /// A smaller message needs no permit while the proposer's queue is short.
 const BYTES_EXEMPT: usize = 16 << 10;
 /// The fill level of that queue from which every message needs one. Overload protection starts at a quarter.
@@ -186,8 +189,25 @@ impl Pacer {
 
     #[inline]
     fn cost(&self, fan_out: usize, bytes: usize) -> Cost {
-        let is_exempt = bytes < BYTES_EXEMPT && self.node.log.congestion() < CONGESTION_EXEMPT;
-        Cost { bytes: if is_exempt { 0 } else { bytes + COMMAND_BYTES }, ..Cost::of_fan_out(fan_out) }
+        let fill = self.node.log.congestion() / CONGESTION_EXEMPT;
+        let is_small = bytes < BYTES_EXEMPT && fill < 1.0;
+        // Commands like this one would take as long as a full window, if the queue held nothing else.
+        let adds_up = fan_out >= FAN_OUT_TRIVIAL && fan_out as f64 * fill >= FAN_OUT_TRIVIAL as f64 / 2.0;
+        Cost {
+            fan_out: if fan_out >= FAN_OUT_EXEMPT || adds_up { fan_out } else { 0 },
+            bytes: if is_small { 0 } else { bytes + COMMAND_BYTES },
+        }
+    }
+
+    /// A permit for moving stored messages into a queue. `bytes`: what goes through the log with them.
+    pub(crate) async fn permit_page(self: &Arc<Self>, owner: Owner, messages: usize, bytes: usize) -> Permit {
+        let cost = self.cost(messages / ENTRIES_PER_DELIVERY, bytes);
+        if cost.is_exempt() {
+            return Permit::EXEMPT;
+        }
+        let (grant, granted) = oneshot::channel();
+        self.pace(owner, cost, move |permit| drop(grant.send(permit)));
+        granted.await.unwrap_or(Permit::EXEMPT)
     }
 
     /// The cost of adding or removing `count` subscriptions, whose filters have `bytes` together.

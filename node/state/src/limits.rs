@@ -322,6 +322,8 @@ const BYTES_PER_DELIVERY: usize = 4 << 10;
 pub const fn weighted_fan_out(fan_out: usize, bytes: usize) -> usize {
     fan_out * (1 + bytes / BYTES_PER_DELIVERY)
 }
+/// Moving so many entries into or within a queue takes about as long as a delivery.
+pub const ENTRIES_PER_DELIVERY: usize = 4;
 /// A search of so many steps in the topic index takes about as long as a delivery.
 pub const STEPS_PER_DELIVERY: usize = 16;
 

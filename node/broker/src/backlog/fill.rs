@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use accounting::{Category, Lane, Owner, Reservation};
 use state::limits::{LOAD_BYTES, WhenFull};
-use state::{Address, Advance, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, Size};
+use state::{Address, Advance, Body, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, Size};
 use util::env;
 
 use super::Backlogs;
@@ -50,12 +50,10 @@ impl Backlogs {
             };
             polls = 0;
             let is_done = match self.read_next_page(consumer.clone(), page).await {
-                Ok(None) => true,
-                Ok(Some(advance)) => {
-                    self.node.log.propose_and_wait(Command::Advance(vec![advance])).await.is_ok()
-                }
+                (Ok(None), _) => true,
+                (Ok(Some(advance)), memory) => self.propose_page(advance, memory).await,
                 // The store has logged the damage, and the janitor repairs it.
-                Err(_) => false,
+                (Err(_), _) => false,
             };
             if !is_done {
                 tokio::time::sleep(READ_RETRY).await;
@@ -63,23 +61,33 @@ impl Backlogs {
         }
     }
 
-    /// The log accounts for the result.
+    async fn propose_page(&self, advance: Advance, mut memory: Reservation) -> bool {
+        let inline = advance.entries.iter().filter(|entry| matches!(entry.body, Body::Inline(_)));
+        let bytes: usize = inline.map(|entry| entry.body.size_bytes()).sum();
+        memory.resize((bytes + size_of_val(&advance.entries[..])) as u64);
+        let _permit =
+            self.pacer.permit_page(self.owner_of(&advance.consumer), advance.entries.len(), bytes).await;
+        // The log accounts for it from here on.
+        drop(memory);
+        self.node.log.propose_and_wait(Command::Advance(vec![advance])).await.is_ok()
+    }
+
     async fn read_next_page(
         self: &Arc<Self>,
         consumer: ConsumerId,
         page: Size,
-    ) -> io::Result<Option<Advance>> {
+    ) -> (io::Result<Option<Advance>>, Reservation) {
         let owner = self.owner_of(&consumer);
         if !matches!(consumer, ConsumerId::Session(_)) {
             let read = move |this: &Self, memory: &mut Reservation| this.next_page(&consumer, memory.bytes());
-            return self.read_page(&owner, Lane::Indexed, memory_for(page), read).await.0;
+            return self.read_page(&owner, Lane::Indexed, memory_for(page), read).await;
         }
         // A session's page keeps no payloads, so the read slots bound its memory. If it waited for more, others' stalled
         // clients would hold up its backlog.
         let mut memory = self.node.memory.reservation(Category::Replays, &owner);
         let read = move |this: &Self| {
             memory.resize(memory_for(page).min(memory.room().max(SESSION_PAGE_MIN_BYTES)));
-            this.next_page(&consumer, memory.bytes())
+            (this.next_page(&consumer, memory.bytes()), memory)
         };
         self.read_for(&owner, read).await
     }

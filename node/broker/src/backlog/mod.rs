@@ -53,6 +53,7 @@ use crate::View;
 use crate::lifecycle::{spawn_until, spawn_when_serving};
 use crate::node::LocalNode;
 use crate::node::log::Log;
+use crate::pacer::Pacer;
 
 /// How often pressure is checked, and the janitor looks for work.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -90,6 +91,7 @@ pub struct BacklogStats {
 
 pub struct Backlogs {
     node: Arc<LocalNode>,
+    pacer: Arc<Pacer>,
     store: Arc<MessageStore>,
     pub repair: Repair,
     heads: heads::HeadCache,
@@ -112,6 +114,7 @@ pub struct Backlogs {
 impl Backlogs {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
+        pacer: &Arc<Pacer>,
         store: Arc<MessageStore>,
         peers: Arc<dyn Dial>,
         budget: BacklogBudget,
@@ -120,6 +123,7 @@ impl Backlogs {
         store.set_memory_limit(node.memory.usage().limit);
         Arc::new(Self {
             node: node.clone(),
+            pacer: pacer.clone(),
             repair: Repair::new(node.clone(), store.clone(), peers),
             store,
             disk_budget: AtomicU64::new(budget.disk_bytes),

@@ -422,3 +422,18 @@ async fn a_ban_visits_only_the_connections_with_an_equivalent_name() {
     let closed: Vec<bool> = clients.iter().map(|client| client.conn.is_closing()).collect();
     assert_eq!(closed, [true, true, false, false]);
 }
+
+#[tokio::test]
+async fn publishes_with_a_modest_fan_out_are_paced_once_they_add_up() {
+    const SUBSCRIBERS: usize = 60;
+    let mut bench = Bench::without_network(1).await;
+    let mut room = Vec::new();
+    for n in 0..SUBSCRIBERS {
+        room.push(bench.subscriber(A, &n.to_string(), 0, "room", Q0).await);
+    }
+    let mut publisher = bench.client(A, "publisher", 0).await;
+    (0..500).for_each(|_| _ = publisher.retain("room", "x", Q0));
+    assert!(bench.waiting(A).len() <= 2 * FAN_OUT_MAX.div_ceil(SUBSCRIBERS), "{}", bench.waiting(A).len());
+    bench.settle().await;
+    assert_eq!(room[0].take().len(), 500);
+}

@@ -20,7 +20,11 @@ async fn crowd(bench: &mut Bench, expiry_s: u32, qos: QoS) -> Vec<Client> {
         assert_eq!(client.take(), ["CONNACK 00"]);
         client.subscribe("all", qos);
     }
-    clients.last_mut().expect("many").subscribe("own", qos);
+    // So many subscriptions wait for their turn, and their clients are not read meanwhile.
+    bench.settle().await;
+    let last = clients.last_mut().expect("many");
+    assert_eq!(last.take(), ["SUBACK 1"]);
+    last.subscribe("own", qos);
     bench.settle().await;
     clients.iter_mut().for_each(|client| assert!(!client.take().is_empty()));
     clients

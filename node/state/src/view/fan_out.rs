@@ -3,7 +3,7 @@
 
 use super::routing::RoutingView;
 use crate::Claim;
-use crate::limits::{GROUP_FAN_OUT, weighted_fan_out};
+use crate::limits::{ENTRIES_PER_DELIVERY, GROUP_FAN_OUT, weighted_fan_out};
 use crate::routing::shared::group::Group;
 use crate::sessions::Claimed;
 use crate::sessions::logins::user_of;
@@ -44,12 +44,12 @@ impl RoutingView<'_> {
         claimed.session().map_or(0, |session| session.subs.len() + self.requeue_fan_out(session)) + of_will
     }
 
-    /// What a session holds of shared subscriptions goes to other members.
+    /// A session's deliveries enter or leave its window, and those of shared subscriptions go to other members.
     fn requeue_fan_out(self, session: &Session) -> usize {
         let queued = session.queue.len();
         let groups = session.shared_filters().take(queued).filter_map(|full| self.routing.index.group(full));
         match groups.map(Group::fan_out).sum::<usize>() {
-            0 => 0,
+            0 => queued / ENTRIES_PER_DELIVERY,
             of_groups => of_groups + queued * GROUP_FAN_OUT,
         }
     }
