@@ -251,6 +251,12 @@ impl Pacer {
         self.window.lock().departed.get(client).map(|(owner, _)| owner.clone())
     }
 
+    /// Whether closed connections may leave no more publishes waiting. Backpressure cannot slow their clients.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        let usage = self.node.memory.usage();
+        usage.of(Category::Inbound) > usage.max_budget(Class::Buffer)
+    }
+
     /// Calls `propose` for the `bytes` of publishes that a closed connection has left, in its owner's turn. Its release
     /// and the client's next claim on this node stay behind them.
     pub(crate) fn pace_departure(
@@ -259,9 +265,7 @@ impl Pacer {
         bytes: usize,
         propose: impl FnOnce() + Send + 'static,
     ) {
-        let usage = self.node.memory.usage();
-        // Backpressure cannot slow clients that close without waiting, so beyond this the proposer has to refuse.
-        if usage.of(Category::Inbound) > usage.max_budget(Class::Buffer) || self.node.is_stopping() {
+        if self.is_out_of_memory() || self.node.is_stopping() {
             return propose();
         }
         let owner = owner_of(conn);

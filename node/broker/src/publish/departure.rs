@@ -25,6 +25,9 @@ impl Publisher {
                 self.pacer.pace_departure(conn, bytes, move || {
                     this.resume_held(&ended, Turn::Last);
                     drop_held_if_lost(&ended);
+                    if this.pacer.is_out_of_memory() {
+                        drop_waiting(&ended);
+                    }
                 });
             }
             _ => drop_held_if_lost(conn),
@@ -38,4 +41,17 @@ fn drop_held_if_lost(conn: &Conn) {
         _ => 0,
     };
     (0..lost).for_each(|_| conn.context().service.publish_dropped(conn));
+}
+
+/// Drops and counts the publishes that wait for a turn. None of them was acknowledged.
+fn drop_waiting(conn: &Conn) {
+    let dropped = match conn.publish_order().lock().as_deref_mut() {
+        Some(order) if order.bytes_awaiting_turn().is_some() => {
+            let dropped = std::iter::from_fn(|| order.next_held()).count();
+            conn.backpressure().update(order);
+            dropped
+        }
+        _ => 0,
+    };
+    (0..dropped).for_each(|_| conn.context().service.publish_dropped(conn));
 }

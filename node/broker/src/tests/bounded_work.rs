@@ -437,3 +437,21 @@ async fn publishes_with_a_modest_fan_out_are_paced_once_they_add_up() {
     bench.settle().await;
     assert_eq!(room[0].take().len(), 500);
 }
+
+#[tokio::test]
+async fn clients_that_publish_to_a_crowd_and_leave_cannot_exceed_the_buffers() {
+    let mut bench = Bench::without_network(1).await;
+    let _crowd = crowd(&mut bench).await;
+    let mut clients = Vec::new();
+    for n in 0..100 {
+        clients.push(bench.client(A, &format!("hasty-{n}"), 0).await);
+    }
+    let memory = bench.broker(A).node.memory.clone();
+    memory.set_limit(2_000_000);
+    for client in &mut clients {
+        client.retain("all", &"x".repeat(15_000), Q0);
+        client.conn.publish_order().lock().get_or_insert_default().disconnect();
+        client.lose();
+    }
+    assert!((400_000..=500_000).contains(&memory.usage().of(accounting::Category::Inbound)));
+}
