@@ -14,16 +14,21 @@ pub struct FairQueue<T> {
 }
 
 /// A virtual finish time, and the arrival number that breaks ties.
-type Tag = (u64, u64);
+type Tag = (u128, u64);
 
-/// Self-clocked fair queuing, which keeps nothing about an owner that has no item.
+/// Virtual time per unit of cost, so that the smallest cost can be divided among all owners.
+const TICKS: u128 = 1 << 32;
+
+/// Approximate weighted fair queuing, which keeps nothing about an owner that has no item.
 #[derive(Debug)]
 struct Level<T> {
-    items: BTreeMap<Tag, (Owner, T)>,
+    /// With their costs.
+    items: BTreeMap<Tag, (Owner, u64, T)>,
     /// The tag of each owner's last item.
     last: HashMap<Owner, Tag>,
-    /// The finish time of the item that was served last.
-    virtual_time: u64,
+    /// What each owner would have got by now if all were served at once. If this jumped to the finish time of each item,
+    /// a cheap newcomer would wait for a whole round of expensive ones.
+    virtual_time: u128,
     arrivals: u64,
 }
 
@@ -76,18 +81,20 @@ impl<T> Level<T> {
 
     fn push(&mut self, owner: Owner, cost: u64, item: T) {
         let start = self.last.get(&owner).map_or(self.virtual_time, |(finish, _)| *finish);
-        let tag = (start + cost, self.arrivals);
+        let tag = (start + u128::from(cost) * TICKS, self.arrivals);
         self.arrivals += 1;
         self.last.insert(owner.clone(), tag);
-        self.items.insert(tag, (owner, item));
+        self.items.insert(tag, (owner, cost, item));
     }
 
     fn pop(&mut self) -> Option<(Owner, T)> {
-        let (tag, (owner, item)) = self.items.pop_first()?;
+        let (tag, (owner, cost, item)) = self.items.pop_first()?;
+        let duration = u128::from(cost) * TICKS;
+        let advanced = self.virtual_time + duration / self.last.len() as u128;
+        self.virtual_time = advanced.clamp(tag.0 - duration, tag.0);
         if self.last.get(&owner) == Some(&tag) {
             self.last.remove(&owner);
         }
-        self.virtual_time = tag.0;
         Some((owner, item))
     }
 }
@@ -114,6 +121,19 @@ mod tests {
         }
         let served: Vec<_> = std::iter::from_fn(|| queue.pop()).take(8).map(|(_, index)| index).collect();
         assert_eq!(served, [2, 0, 3, 0, 2, 0, 3, 0]);
+    }
+
+    #[test]
+    fn a_cheap_owner_overtakes_a_round_of_expensive_ones_without_starving_them() {
+        let mut queue = FairQueue::default();
+        (0..100).for_each(|n| queue.push(Owner::User(n.to_string().into()), 100, "large"));
+        queue.pop();
+        let mut overtakes = || {
+            queue.push(user(0), 1, "small");
+            queue.pop().is_some_and(|(_, item)| item == "small")
+        };
+        assert!(overtakes());
+        assert!(!(0..100 * 100).all(|_| overtakes()));
     }
 
     proptest! {
