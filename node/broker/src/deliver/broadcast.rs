@@ -1,4 +1,4 @@
-//! Broadcasts: messages for very many clients of this node.
+//! Broadcasts: messages for very many clients of this node, and large ones for many.
 //!
 //! It takes seconds to write to a million clients. An event loop that did so would serve none of its others meanwhile, and
 //! `apply` would hold up the log for longer than a lease. So one thread delivers all broadcasts, the oldest first.
@@ -23,6 +23,17 @@ use crate::subscribe::index::Matches;
 
 /// Sessions that are listed because their queues have something new. With more, all sessions are looked at.
 const WOKEN_MAX: usize = 2_000_000;
+
+/// Copying this much into sockets takes about as long as the turn of an event loop.
+const BULK_BYTES: usize = 8 << 20;
+/// A smaller message is a broadcast only by its number of subscribers.
+const BULK_MESSAGE_BYTES: usize = 4 << 10;
+
+/// Whether a message is a broadcast because of its size.
+#[inline]
+pub(crate) fn is_bulk(bytes: usize, subscribers: impl FnOnce() -> usize) -> bool {
+    bytes >= BULK_MESSAGE_BYTES && subscribers().saturating_sub(1) * bytes >= BULK_BYTES
+}
 
 /// Runs when a broadcast was delivered.
 pub(crate) type OnDelivered = Box<dyn FnOnce() + Send>;

@@ -16,7 +16,7 @@ use mqtt::{Message, Publication};
 use state::{AtQos0, Online};
 use tokio::sync::oneshot;
 
-use self::broadcast::{Broadcasts, OnDelivered};
+use self::broadcast::{Broadcasts, OnDelivered, is_bulk};
 use self::consumer::Consumers;
 use self::fanout::Fanout;
 use self::queue::SessionQueues;
@@ -66,7 +66,11 @@ impl Dispatcher {
         if matches.is_empty() && online.sessions.is_empty() && !online.many {
             return Some(0);
         }
-        if online.many || matches.iter().any(Recipients::are_many) {
+        let subscribers = || matches.iter().flat_map(Recipients::iter).count() + online.sessions.len();
+        if online.many
+            || matches.iter().any(Recipients::are_many)
+            || is_bulk(publication.size_bytes(), subscribers)
+        {
             self.broadcast(publication, matches, online.clone(), then());
             return None;
         }

@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use cluster::peer::forward::{Done, Frame, PeerGone, SendError, ToGroup};
 use mqtt::{Publication, QoS, ReasonCode};
 use session::{AckTicket, Conn, Path};
+use state::limits::weighted_fan_out;
 use state::{DropReason, LogIndex, RefusalCause};
 
 use super::refusal::refuse;
 use super::{Order, Plan, Publisher, Request, Turn};
+use crate::deliver::broadcast::is_bulk;
 use crate::pacer::{Cost, Permit};
 
 /// A publish at QoS 1 or 2 that other nodes have not all taken yet, or that is a broadcast.
@@ -48,13 +50,19 @@ impl Publisher {
     /// those of a held publish, which any thread may send.
     #[inline]
     pub(super) fn direct_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Cost {
+        let bytes = publication.size_bytes();
+        let subscribers = || self.dispatcher.fan_out(publication.topic) + plan.online.sessions.len();
+        if is_bulk(bytes, subscribers) {
+            // It must wait here, where it is charged to its owner, and not among the broadcasts.
+            return Cost::of_fan_out(weighted_fan_out(subscribers(), bytes));
+        }
         let is_local = || plan.nodes.is_empty() && plan.shared.iter().all(|(_, node)| *node == self.node.me);
         let clean = match turn {
             Turn::Fresh if is_local() => return Cost::default(),
             Turn::Fresh => self.dispatcher.remote_fan_out(publication.topic),
             _ => self.dispatcher.fan_out(publication.topic),
         };
-        Cost::of_deliveries(plan.fan_out + clean, publication.size_bytes())
+        Cost::of_deliveries(plan.fan_out + clean, bytes)
     }
 
     /// Delivers a publish to its subscribers here, and sends it to the nodes with others. Returns the
@@ -77,8 +85,11 @@ impl Publisher {
             if let Some(waiting) = &waiting {
                 waiting.remaining.fetch_add(1, Ordering::Relaxed);
             }
-            let (this, conn) = (self.clone(), conn.clone());
-            Box::new(move || this.broadcast_ended(&conn, waiting.as_deref()))
+            let (this, conn, permit) = (self.clone(), conn.clone(), permit.clone());
+            Box::new(move || {
+                drop(permit);
+                this.broadcast_ended(&conn, waiting.as_deref());
+            })
         });
         let mut taken = here != Some(0);
         // One client may have made many shared subscriptions, and each gets a copy. A broadcast takes this turn no time.

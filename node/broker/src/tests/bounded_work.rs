@@ -455,3 +455,17 @@ async fn clients_that_publish_to_a_crowd_and_leave_cannot_exceed_the_buffers() {
     }
     assert!((400_000..=500_000).contains(&memory.usage().of(accounting::Category::Inbound)));
 }
+
+#[tokio::test]
+async fn a_large_message_for_many_costs_its_event_loop_nothing_and_keeps_its_order() {
+    let mut bench = Bench::without_network(1).await;
+    let mut crowd = crowd(&mut bench).await;
+    let mut camera = bench.client(A, "camera", 0).await;
+    let payload = format!("picture {}", "x".repeat(40_000));
+    let publication = session::testing::publication("all", payload.as_bytes(), Q0, 0);
+    assert_eq!(bench.broker(A).publisher.route(&camera.conn, &publication, None, 0), 0);
+    camera.publish("all", "caption", Q1);
+    assert_eq!(camera.wait(1).await, ["PUBACK 1 00"]);
+    let got = crowd[0].wait(2).await;
+    assert!(got[0].contains("picture") && got[1].contains("caption"));
+}
