@@ -23,6 +23,8 @@ use crate::subscribe::early_workers::EarlyWorkers;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// The same without clients: a node that does nothing should cost nothing.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a planned stop waits for the pacers.
+const PACED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns a task that is cancelled at `stop`.
 pub(crate) fn spawn_until(stop: &watch::Receiver<bool>, task: impl Future<Output = ()> + Send + 'static) {
@@ -111,6 +113,20 @@ impl Broker {
             self.admission.report_budget();
             self.node.log.flush_deferred();
             self.node.drops.report();
+        }
+    }
+
+    /// Before a planned stop: waits for the publishes and releases that closed connections have left waiting for a turn.
+    pub async fn finish_paced(&self) {
+        let deadline = env::now() + PACED_TIMEOUT;
+        while !(self.pacer.is_drained() && self.publisher.direct_pacer.is_drained()) {
+            if env::now() >= deadline || !self.node.may_acknowledge() {
+                tracing::warn!(
+                    "stopping with requests still queued; unacknowledged publishes among them are dropped"
+                );
+                return;
+            }
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 

@@ -371,6 +371,14 @@ impl Pacer {
         fan_out - window.written_off < FAN_OUT_MAX && window.unconfirmed < UNCONFIRMED_MAX && has_bytes
     }
 
+    /// Whether the end of this epoch would discard nothing. It follows what is in flight to the log, but not forwards.
+    pub(crate) fn is_drained(&self) -> bool {
+        let window = self.window.lock();
+        window.waiting.is_empty()
+            && !window.is_resuming
+            && (self.path == Path::Log || window.in_flight.is_exempt())
+    }
+
     fn is_open(&self, window: &Window) -> bool {
         window.waiting.is_empty() && self.has_room(window)
     }

@@ -469,3 +469,12 @@ async fn a_large_message_for_many_costs_its_event_loop_nothing_and_keeps_its_ord
     let got = crowd[0].wait(2).await;
     assert!(got[0].contains("picture") && got[1].contains("caption"));
 }
+
+#[tokio::test]
+async fn a_planned_stop_waits_for_the_publishes_of_closed_connections() {
+    let (bench, mut crowd, mut publisher) = remote_crowd().await;
+    (0..2 * CROWD_WINDOW).for_each(|_| _ = publisher.publish("all", "x", Q0));
+    publisher.lose();
+    bench.broker(B).finish_paced().await;
+    assert_eq!(crowd[0].take().len(), 2 * CROWD_WINDOW);
+}

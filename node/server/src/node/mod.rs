@@ -350,6 +350,7 @@ impl Node {
         self.mqtt.listening.send_replace(false);
         self.flows.stop().await;
         if let Some(member) = self.member() {
+            member.broker.finish_paced().await;
             // Without a farewell, the others wait for this node's lease to expire.
             let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.node.farewell()).await;
             if said.is_err() {
