@@ -9,6 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 const FIRST: u16 = 10_000;
 const BLOCKS: u16 = 156;
 const BLOCK: u16 = 64;
+/// Some tests start a node without a configuration beside a cluster.
+const DEFAULT_PORTS: [u16; 2] = [17_883, 18_083];
 
 /// The listeners of one node.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +43,9 @@ impl PortBlock {
         for turn in 0..BLOCKS {
             let block = start.wrapping_add(turn) % BLOCKS;
             let base = FIRST + block * BLOCK;
+            if DEFAULT_PORTS.iter().any(|port| (base..base + BLOCK).contains(port)) {
+                continue;
+            }
             if let Ok(guard) = TcpListener::bind(loopback(base)) {
                 return PortBlock { _guard: guard, next: base + 1, end: base + BLOCK };
             }
