@@ -1,5 +1,6 @@
 //! Reports the memory of the Raft log, snapshots, the forward queues and the message store, and scales their bounds.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const QUEUE_BYTES_MIN: usize = 8 << 20;
 /// Eager purging outlasts its cause by so many reports, since it removes that cause itself.
 const PURGE_REPORTS: u32 = 40;
+/// With such a limit, the replay at a start can free more between two reports than a full node has to spare. A smaller
+/// node has room for its state twice.
+const TIGHT_LIMITS: Range<u64> = 256 << 20..4 << 30;
 
 /// The bound of the proposal queue, and of the queue for each other node: `default_bytes`, or less on a small node.
 pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize {
@@ -63,7 +67,8 @@ impl SystemMemory {
             } else {
                 purge_reports.saturating_sub(1)
             };
-            if purge_reports == 0 {
+            let is_tight_start = broker.node.epoch() == 0 && TIGHT_LIMITS.contains(&account.usage().limit);
+            if purge_reports == 0 && !is_tight_start {
                 purge = None;
             } else if purge.is_none() {
                 purge = Some(env::blocking(EagerPurge::begin).await);
