@@ -27,7 +27,7 @@ struct Level<T> {
     /// The tag of each owner's last item.
     last: HashMap<Owner, Tag>,
     /// What each owner would have got by now if all were served at once. If this jumped to the finish time of each item,
-    /// a cheap newcomer would wait for a whole round of expensive ones.
+    /// a newly active owner would suffer head-of-line blocking behind every item with that finish time.
     virtual_time: u128,
     arrivals: u64,
 }
