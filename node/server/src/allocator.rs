@@ -13,12 +13,22 @@ const NATURAL_ALIGN: usize = size_of::<usize>();
 unsafe extern "C" {
     // The crate declares these only with a feature that adds a dependency.
     safe fn mi_collect(force: bool);
+    safe fn mi_thread_init();
     fn mi_option_get(option: c_int) -> c_long;
     fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// `mi_option_purge_delay`, in milliseconds.
 const PURGE_DELAY: c_int = 15;
+
+/// Returns the free pages to the system. Blocks.
+///
+/// mimalloc has no timer: it purges only when a thread releases another page, which an idle node may never do.
+pub(crate) fn purge() {
+    // A thread that has not allocated yet has no heap, and would collect nothing.
+    mi_thread_init();
+    mi_collect(true);
+}
 
 /// While this exists, freed pages go back to the system at once. By default mimalloc keeps them for a second, which saves
 /// page faults, but makes a node that churns through large buffers a third larger.
@@ -29,7 +39,7 @@ pub(crate) struct EagerPurge {
 impl EagerPurge {
     pub(crate) fn begin() -> Self {
         // Without a delay, the pages that are waiting already would never be purged.
-        mi_collect(true);
+        purge();
         // SAFETY: the option exists, and is one word, which mimalloc reads anew for each purge.
         unsafe {
             let usual_delay_ms = mi_option_get(PURGE_DELAY);
@@ -137,12 +147,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_eager_purge_returns_a_freed_buffer_at_once() {
+    /// Whether a large buffer has left the resident set after it is freed and `then` has run.
+    fn is_returned(then: impl FnOnce()) -> bool {
         let anonymous = || crate::memory::resident_and_anonymous_bytes().unwrap().1;
         let layout = Layout::from_size_align(24 << 20, NATURAL_ALIGN).unwrap();
-        let purge = EagerPurge::begin();
-        assert_eq!(purge.usual_delay_ms, 1_000, "mimalloc has renumbered its options");
         // SAFETY: the size is not zero, and the block is used within its layout and freed once.
         let peak = unsafe {
             let block = Allocator.alloc(layout);
@@ -151,7 +159,16 @@ mod tests {
             Allocator.dealloc(block, layout);
             peak
         };
-        assert!(anonymous() + (16 << 20) < peak);
+        then();
+        anonymous() + (16 << 20) < peak
+    }
+
+    #[test]
+    fn a_freed_buffer_is_returned_by_a_purge_on_any_thread_or_eagerly() {
+        assert!(is_returned(|| std::thread::spawn(purge).join().unwrap()));
+        let eager = EagerPurge::begin();
+        assert_eq!(eager.usual_delay_ms, 1_000, "mimalloc has renumbered its options");
+        assert!(is_returned(|| ()));
     }
 
     /// The smallest distance between blocks of this size.

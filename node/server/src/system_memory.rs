@@ -11,9 +11,10 @@ use cluster::raft::{Proposer, RaftLog};
 use tokio::sync::watch;
 use util::env;
 
-use crate::allocator::EagerPurge;
+use crate::allocator::{self, EagerPurge};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+const PURGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A queue still takes a few messages of the default maximum size.
 const QUEUE_BYTES_MIN: usize = 8 << 20;
 /// Eager purging outlasts its cause by so many reports, since it removes that cause itself.
@@ -48,13 +49,17 @@ impl SystemMemory {
     pub(crate) async fn report(self, mut stop: watch::Receiver<bool>) {
         let Self { broker, log, proposer, forwarder } = self;
         let (account, messages) = (&broker.node.memory, broker.backlogs.store());
-        let mut ticks = env::ticks(REPORT_INTERVAL);
+        let (mut ticks, mut purges) = (env::ticks(REPORT_INTERVAL), env::ticks(PURGE_INTERVAL));
         let (mut purge, mut purge_reports) = (None, 0_u32);
         loop {
-            tokio::select! {
+            let is_purge_due = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
-                _ = ticks.tick() => {}
+                _ = ticks.tick() => false,
+                _ = purges.tick() => true,
+            };
+            if is_purge_due {
+                env::blocking(allocator::purge).await;
             }
             messages.set_memory_limit(account.usage().limit);
             account.set(Category::Unwritten, messages.unwritten_memory());
