@@ -213,6 +213,13 @@ impl World {
         self.wishes().open.push_back((change, tries));
     }
 
+    /// Removals that were requested, and whose machines still count as members.
+    pub fn pending_removals(&self) -> usize {
+        let wishes = self.wishes();
+        let changes = wishes.open.iter().map(|(change, _)| change).chain(&wishes.granted);
+        changes.filter(|change| matches!(change, Change::Remove(_))).count()
+    }
+
     /// The change that a leader should try next.
     pub fn next_request(&self) -> Option<Change> {
         self.wishes().open.front().map(|(change, _)| change.clone())

@@ -364,7 +364,8 @@ impl Faults {
                 machine.admit();
                 self.world.request_change(Change::Add(machine.as_peer()), usize::MAX);
             }
-            None if members > FOUNDERS => {
+            // The other faults assume that three nodes remain.
+            None if members > FOUNDERS + self.world.pending_removals() => {
                 self.world.request_change(Change::Remove(self.world.machine(node).id), CHANGE_TRIES);
             }
             None => {}
