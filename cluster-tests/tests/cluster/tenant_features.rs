@@ -26,6 +26,11 @@ fn ann(client: &str) -> Options {
     Options::v5(client).user("ann", "password")
 }
 
+/// The namesake outside tenants. With the same password, its login would be ambiguous.
+fn outsider(client: &str) -> Options {
+    Options::v5(client).user("ann", "outside")
+}
+
 #[track_caller]
 fn post(api: SocketAddr, path: &str, body: &Value) -> u16 {
     http::post(api, &format!("/api/v1/{path}"), &body.to_string()).expect("an answer").0
@@ -169,7 +174,7 @@ impl Tenant {
     fn meets_a_service(self, at: SocketAddr) {
         let name = self.name;
         let mut inside = subscriber(self.mqtt, &ann("inside"), "chat/#", 1);
-        let mut service = subscriber(at, &ann("service"), "audit", 1);
+        let mut service = subscriber(at, &outsider("service"), "audit", 1);
         send(&mut service, &self.global("chat/news"), name);
         assert_eq!(next(&mut inside), format!("chat/news {name}"), "the outsider ann has no stamp");
         send(&mut inside, "chat/report", name);
@@ -185,7 +190,7 @@ impl Tenant {
             assert_eq!(service.publish(&topic, "", 1).expect("PUBACK"), TOPIC_NAME_INVALID, "{topic}");
             assert_eq!(post(self.api, "publish", &json!({ "topic": topic })), 400, "{topic}");
         }
-        let dying = Client::connect(at, &ann("dying").will(Will::new(&self.global("$x"), "", 1)));
+        let dying = Client::connect(at, &outsider("dying").will(Will::new(&self.global("$x"), "", 1)));
         assert!(matches!(dying, Err(Error::Refused(TOPIC_NAME_INVALID))));
         assert!(service.publish("$tenant/undeclared", "", 1).expect("PUBACK") < 0x80);
     }
@@ -201,7 +206,7 @@ fn two_tenants_use_the_same_names_for_every_feature() {
     let tenants = listeners.map(|(name, mqtt)| Tenant { name, api, mqtt });
 
     put(api, "tenants/other", &json!({}));
-    put(api, "users/ann", &json!({ "password_hash": CHEAP }));
+    put(api, "users/ann", &json!({ "password": "outside" }));
     put(api, "rules", &json!({ "rules": ["allow any # $#"] }));
     assert_eq!(
         post(api, "streams", &json!({ "name": "$tenant/none/s", "filters": ["$tenant/none/#"] })),

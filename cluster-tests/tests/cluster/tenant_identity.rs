@@ -94,7 +94,9 @@ fn users_rules_and_bans_with_the_same_names_stay_apart() {
     let mut client = connect(shared, &ann(Version::V5, "of b")).expect("not banned");
     put(&cluster, &format!("users/{}", global("a", "ann")), &json!({ "password": "of b" }));
     client.ping().expect("another user has changed");
-    let mut client = connect(shared, &ann(Version::V5, "of b")).expect("the older user has precedence");
+    assert_refused(connect(shared, &ann(Version::V5, "of b")), Version::V5, NOT_AUTHORIZED);
+    let scram = Client::connect_user(shared, &Options::v5("scram"), "ann", "of b");
+    assert_refused(scram, Version::V5, NOT_AUTHORIZED);
     put(&cluster, &format!("users/{}", global("b", "ann")), &json!({ "password": "new" }));
     client.ending(TIMEOUT).expect("its password has changed");
 }

@@ -32,6 +32,7 @@ mod tenancy;
 mod testing;
 mod token;
 mod visitors;
+mod warning;
 
 pub use caller::Via;
 pub use documents::*;
@@ -41,3 +42,4 @@ pub use manual::{ManualFile, set_manual};
 pub use routes::router;
 pub use run::{RunError, run};
 pub use socket::SocketError;
+pub use warning::WARNING_HEADER;

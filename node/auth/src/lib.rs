@@ -65,5 +65,5 @@ pub use subscriptions::{
     Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, kept_claims,
     read_subscriptions,
 };
-pub use username::prepare_username;
+pub use username::{NAMESAKES_MAX, prepare_username};
 pub use users::{FileAndClusterUsers, UserLineError, UserTable, Users, UsersFileError};

@@ -2,12 +2,21 @@
 
 use std::sync::Arc;
 
+use mqtt::ReasonCode;
 use mqtt::tenant::{self, Tenant};
 
-use crate::{CredentialRevision, NotPrepared, Principal, prepare};
+use crate::{CredentialRevision, Failure, NotPrepared, Principal, User, prepare};
 
-/// Most users that one login is checked against with a slow hash, or with a SCRAM proof.
+/// Most users of tenants with one local name that a login is checked against. With more, a password that someone has
+/// chosen cannot be shown to be unique.
+pub const NAMESAKES_MAX: usize = 256;
+/// Most users that a wrong password is checked against with a slow hash.
 pub(crate) const CHECKED_USERS_MAX: usize = 16;
+
+pub(crate) const AMBIGUOUS: Failure = Failure::new(
+    ReasonCode::NotAuthorized,
+    "ambiguous login: change the password, or connect to the tenant's own host name or port",
+);
 
 /// Normalizes a local or global username. The prefix is left out of SASLprep, whose bidi rule would reject its Latin
 /// letters before a right-to-left name.
@@ -27,6 +36,14 @@ pub(crate) fn stored_name(name: String, of_listener: Option<&Tenant>) -> String 
         Some(tenant) if tenant.local_name(&name).is_none() => tenant.qualify(&name),
         _ => name,
     }
+}
+
+/// Leaves out the tenants' users with a chosen password if there are more than [`NAMESAKES_MAX`].
+pub(crate) fn checkable(name: &str, mut candidates: Vec<(Arc<str>, User)>) -> Vec<(Arc<str>, User)> {
+    if candidates.iter().filter(|(stored, _)| **stored != *name).count() > NAMESAKES_MAX {
+        candidates.retain(|(stored, user)| **stored == *name || user.has_generated_password());
+    }
+    candidates
 }
 
 pub(crate) fn local_name(stored: &str) -> &str {

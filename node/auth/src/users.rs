@@ -8,7 +8,7 @@ use std::sync::Arc;
 use util::text;
 
 use super::scram::{self, BadVerifier, Shapes, Verifier};
-use super::username::CHECKED_USERS_MAX;
+use super::username::checkable;
 use super::{Directory, NotPrepared, User, prepare_username};
 
 /// Largest file of users that is read, bytes.
@@ -65,13 +65,14 @@ impl Users for FileAndClusterUsers {
         let in_file = |name: &str| self.file.as_ref()?.find(name);
         let exact = in_file(name).map(|verifier| (Arc::from(name), verifier));
         let is_hidden = exact.is_some();
-        let others =
-            self.directory.candidates(name).into_iter().filter(|(stored, _)| !is_hidden || **stored != *name);
+        let others = checkable(name, self.directory.candidates(name))
+            .into_iter()
+            .filter(|(stored, _)| !is_hidden || **stored != *name);
         let with_verifier = |(stored, user): (Arc<str>, User)| {
             let verifier = in_file(&stored).or_else(|| user.scram?.parse().ok().map(Arc::new))?;
             Some((stored, verifier))
         };
-        exact.into_iter().chain(others.filter_map(with_verifier)).take(CHECKED_USERS_MAX).collect()
+        exact.into_iter().chain(others.filter_map(with_verifier)).collect()
     }
 
     /// A file's users outlive their tenant, and must not end up outside tenants when the last one is removed.

@@ -265,6 +265,9 @@ impl Api {
         let exchange = async {
             let response = client.request(request).await.map_err(|error| way.unreachable(&error))?;
             warn_if_stale(way, path, response.headers());
+            if let Some(Ok(warning)) = response.headers().get(api::WARNING_HEADER).map(|text| text.to_str()) {
+                out::say(&format!("warning: {warning}"));
+            }
             let status = response.status();
             let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES)
                 .await

@@ -261,8 +261,6 @@ pub(crate) const LEGACY_USERS_MAX: usize = 1_000_000;
 /// API keys. Each request with a key is compared with all of them.
 pub const API_KEYS_MAX: usize = 1_000;
 
-/// Users of tenants that a login with a local name is checked against. Newer ones need their global name.
-pub const LOGIN_CANDIDATES_MAX: usize = 256;
 /// Tenants. Each has its own series in the metrics.
 pub const TENANTS_MAX: usize = 10_000;
 

@@ -52,7 +52,7 @@ macro_rules! signatures {
         }
     )*};
 }
-signatures!(() (I1) (I1 I2) (I1 I2 I3) (I1 I2 I3 I4) (I1 I2 I3 I4 I5));
+signatures!(() (I1) (I1 I2) (I1 I2 I3) (I1 I2 I3 I4) (I1 I2 I3 I4 I5) (I1 I2 I3 I4 I5 I6));
 
 impl<T> Input for State<T> {}
 impl<T> Input for Extension<T> {}

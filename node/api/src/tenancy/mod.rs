@@ -25,7 +25,7 @@ use crate::error::ApiError;
 use crate::guard::forbidden;
 use crate::members::member_of;
 use crate::request::Path;
-use crate::{ErrorKind, routes};
+use crate::{ErrorKind, routes, warning};
 
 pub const PARAMETER: &str = "tenant";
 
@@ -131,7 +131,7 @@ pub async fn confine(State(confinement): State<Arc<Confinement>>, request: Reque
         Err(refusal) => return refusal.into_response(),
     };
     parts.extensions.insert(view.clone());
-    let mut response = next.run(Request::from_parts(parts, body)).await;
+    let mut response = warning::attach(Request::from_parts(parts, body), next).await;
     match response.extensions_mut().remove::<ApiError>() {
         Some(error) if view.tenant().is_some() => view.show(error).into_response(),
         _ => response,

@@ -1,5 +1,6 @@
 //! Checks passwords against hashes, wherever those are stored.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 use super::hasher::Hasher;
 use super::{PasswordCache, PasswordHash, SALT_BYTES, no_randomness};
 use crate::recent::Recent;
+use crate::username::{AMBIGUOUS, CHECKED_USERS_MAX};
 use crate::{Failure, FailureHistory, Judge, Login, Principal, TOO_MANY, Verdict};
 
 pub const WRONG_PASSWORD: Failure =
@@ -34,12 +36,45 @@ pub(super) struct Candidate {
     pub hash: Arc<PasswordHash>,
 }
 
+/// Finds the one candidate that has a password.
+struct Search {
+    unchecked: VecDeque<Candidate>,
+    /// Checked only once another has matched, so that a wrong password costs a bounded number of slow hashes.
+    deferred: Vec<Candidate>,
+    matched: Vec<Arc<Principal>>,
+}
+
+impl Search {
+    fn new(mut candidates: Vec<Candidate>) -> Self {
+        let mut slow_hashes = 0;
+        let is_deferred = |candidate: &mut Candidate| {
+            let is_slow = !candidate.hash.is_generated();
+            slow_hashes += usize::from(is_slow);
+            is_slow && slow_hashes > CHECKED_USERS_MAX
+        };
+        let deferred = candidates.extract_if(.., is_deferred).collect();
+        Self { unchecked: candidates.into(), deferred, matched: Vec::new() }
+    }
+
+    fn add_match(&mut self, principal: Arc<Principal>) {
+        self.matched.push(principal);
+        self.unchecked.extend(self.deferred.drain(..));
+    }
+
+    /// `None`: nothing has matched, or a second candidate still may.
+    fn verdict(&self) -> Option<Verdict> {
+        match &self.matched[..] {
+            [] => None,
+            [only] => self.unchecked.is_empty().then(|| Verdict::Allow(only.clone())),
+            _ => Some(Verdict::Deny(AMBIGUOUS)),
+        }
+    }
+}
+
 /// A login that needs slow hashes.
 struct Attempt {
     login: Arc<Login>,
-    candidates: Vec<Candidate>,
-    /// The password matches none of the candidates before this one.
-    next: usize,
+    search: Search,
     /// The verdict if it matches none at all.
     wrong: Verdict,
     /// The tags of the whole attempt and of its username, in [`PasswordChecker::wrong`].
@@ -77,24 +112,24 @@ impl PasswordChecker {
         let name = principal.name.clone();
         // Another authenticator may know the name.
         let wrong = if hash.is_some() { Verdict::Deny(WRONG_PASSWORD) } else { Verdict::Pass };
-        let candidates = hash.map(|hash| Candidate { principal, hash }).into_iter().collect();
-        self.check_in_order(login, &name, candidates, wrong, judge);
+        let candidate = hash.map(|hash| Candidate { principal, hash });
+        self.check_all(login, &name, candidate.as_slice(), wrong, judge);
     }
 
-    /// Allows the login as the first candidate whose password it has. Otherwise the verdict is `wrong`.
-    pub(super) fn check_in_order(
+    /// Allows the login as the only candidate whose password it has. If there is none, the verdict is `wrong`.
+    pub(super) fn check_all(
         &self,
         login: &Arc<Login>,
         name: &str,
-        candidates: Vec<Candidate>,
+        candidates: &[Candidate],
         wrong: Verdict,
         judge: Judge,
     ) {
-        let (password, mut next) = (password_of(login), 0);
+        let (password, mut search) = (password_of(login), Search::new(candidates.to_vec()));
         let FailureHistory { throttled, crowd, hidden } = login.failure_history;
         // A mismatch takes the slow path below, so that its timing does not reveal that the user exists.
-        if let Some(principal) = self.match_without_hashing(&candidates, &mut next, password, throttled) {
-            return judge(Verdict::Allow(principal));
+        if let Some(verdict) = self.search_without_hashing(&mut search, password, throttled) {
+            return judge(verdict);
         }
         let hashes: Vec<&str> = candidates.iter().map(|candidate| candidate.hash.expose()).collect();
         let (tried, user, is_wrong, is_guessed) = {
@@ -106,7 +141,7 @@ impl PasswordChecker {
         if is_wrong {
             return judge(wrong);
         }
-        if throttled {
+        if throttled && search.matched.is_empty() {
             return judge(Verdict::Deny(TOO_MANY));
         }
         if candidates.is_empty() && crowd > 0 && hidden {
@@ -114,40 +149,41 @@ impl PasswordChecker {
             return judge(wrong);
         }
         let login = login.clone();
-        self.enqueue(
-            Attempt { login, candidates, next, wrong, tried, user, is_guessed, has_hashed: false },
-            judge,
-        );
+        self.enqueue(Attempt { login, search, wrong, tried, user, is_guessed, has_hashed: false }, judge);
     }
 
-    /// Advances `next` past the candidates that are known not to match. It stops at the first that needs a slow hash,
-    /// even if a later one is cached: that one may have the same password, and must not take precedence.
-    fn match_without_hashing(
+    /// Checks the candidates that need no slow hash.
+    fn search_without_hashing(
         &self,
-        candidates: &[Candidate],
-        next: &mut usize,
+        search: &mut Search,
         password: &[u8],
         throttled: bool,
-    ) -> Option<Arc<Principal>> {
-        loop {
-            let Candidate { principal, hash } = candidates.get(*next)?;
-            let is_generated = hash.is_generated();
-            let matches = if is_generated {
-                hash.verifies(password)
-            } else {
-                self.known.contains(hash, password, throttled)
-            };
-            if matches {
-                return Some(principal.clone());
+    ) -> Option<Verdict> {
+        let mut unknown = VecDeque::new();
+        while let Some(candidate) = search.unchecked.pop_front() {
+            match self.known_result(&candidate.hash, password, throttled) {
+                Some(true) => search.add_match(candidate.principal),
+                Some(false) => {}
+                None => unknown.push_back(candidate),
             }
-            if !is_generated {
-                let seen = self.wrong.lock();
-                if !seen.contains(seen.tag((password, hash.expose()))) {
-                    return None;
-                }
-            }
-            *next += 1;
         }
+        if !search.matched.is_empty() {
+            // Nodes share this cache, so a failover does not repeat the checks of namesakes.
+            unknown.retain(|other| !self.known.has_other_password(&other.hash, password));
+        }
+        search.unchecked = unknown;
+        search.verdict()
+    }
+
+    fn known_result(&self, hash: &PasswordHash, password: &[u8], throttled: bool) -> Option<bool> {
+        if hash.is_generated() {
+            return Some(hash.verifies(password));
+        }
+        if self.known.contains(hash, password, throttled) {
+            return Some(true);
+        }
+        let seen = self.wrong.lock();
+        seen.contains(seen.tag((password, hash.expose()))).then_some(false)
     }
 
     /// Each candidate takes its own turn, so a name that many tenants use delays other logins no more than any other.
@@ -163,23 +199,24 @@ impl PasswordChecker {
     fn hash_next(&self, mut attempt: Attempt, judge: Judge) {
         let password = password_of(&attempt.login);
         // Many devices may send the same password at once: an earlier check may have decided this one.
-        if let Some(principal) =
-            self.match_without_hashing(&attempt.candidates, &mut attempt.next, password, false)
-        {
-            return judge(Verdict::Allow(principal));
+        if let Some(verdict) = self.search_without_hashing(&mut attempt.search, password, false) {
+            return judge(verdict);
         }
         if self.wrong.lock().contains(attempt.tried) {
             return judge(attempt.wrong);
         }
-        if let Some(Candidate { principal, hash }) = attempt.candidates.get(attempt.next) {
-            if self.known.verify(hash, password) {
-                return judge(Verdict::Allow(principal.clone()));
-            }
-            attempt.has_hashed |= hash.scheme() == self.decoy.scheme();
-            attempt.next += 1;
-            if attempt.next < attempt.candidates.len() {
+        if let Some(Candidate { principal, hash }) = attempt.search.unchecked.pop_front() {
+            if self.known.verify(&hash, password) {
+                attempt.search.add_match(principal);
+            } else {
+                attempt.has_hashed |= hash.scheme() == self.decoy.scheme();
                 let mismatch = self.wrong.lock().tag((password, hash.expose()));
                 self.wrong.lock().insert(mismatch);
+            }
+            if let Some(verdict) = attempt.search.verdict() {
+                return judge(verdict);
+            }
+            if !attempt.search.unchecked.is_empty() {
                 return self.enqueue(attempt, judge);
             }
         }

@@ -78,6 +78,13 @@ impl PasswordCache {
         true
     }
 
+    /// Whether a different password is known to match.
+    pub(super) fn has_other_password(&self, hash: &PasswordHash, password: &[u8]) -> bool {
+        let (slot, proof) = self.entry_of(hash, password);
+        let table = self.table.lock();
+        table.entries.get(&slot).is_some_and(|entry| verify_slices_are_equal(&entry.proof, &proof).is_err())
+    }
+
     /// Checks the password, and caches a match. Slow.
     pub(super) fn verify(&self, hash: &PasswordHash, password: &[u8]) -> bool {
         self.checks.fetch_add(1, Relaxed);

@@ -20,7 +20,7 @@ pub use known::PasswordCache;
 pub use memory::limit_hash_memory;
 pub use scheme::{Digest, HashScheme, SaltPosition, UnknownScheme};
 
-use super::username::{CHECKED_USERS_MAX, stored_name};
+use super::username::{checkable, stored_name};
 use super::{
     Authenticator, CredentialRevision, Directory, Judge, Login, Principal, Verdict, prepare_username,
 };
@@ -77,15 +77,11 @@ impl Authenticator for Passwords {
         let name = stored_name(name, login.tenant.as_ref());
         // A tenant's user with the same local name must not keep a client from the next authenticator.
         let mut wrong = Verdict::Pass;
-        let (mut candidates, mut renewals, mut slow_hashes) = (Vec::new(), Vec::new(), 0);
+        let (mut candidates, mut renewals) = (Vec::new(), Vec::new());
         let has_tenants = self.directory.has_tenants();
-        for (stored, user) in self.directory.candidates(&name) {
+        for (stored, user) in checkable(&name, self.directory.candidates(&name)) {
             let is_due = self.renewal.is_due(&user);
             let Some(hash) = user.password else { continue };
-            slow_hashes += usize::from(!hash.is_generated());
-            if slow_hashes > CHECKED_USERS_MAX && !hash.is_generated() {
-                continue;
-            }
             if *stored == *name {
                 wrong = Verdict::Deny(WRONG_PASSWORD);
             }
@@ -108,7 +104,7 @@ impl Authenticator for Passwords {
                 judge(verdict);
             })
         };
-        self.checker.check_in_order(login, &name, candidates, wrong, judge);
+        self.checker.check_all(login, &name, &candidates, wrong, judge);
     }
 }
 
@@ -121,7 +117,7 @@ mod tests {
 
     use super::*;
     use crate::scram::{Shapes, Verifier, iterations_of};
-    use crate::username::local_name;
+    use crate::username::{CHECKED_USERS_MAX, NAMESAKES_MAX, local_name};
     use crate::{FailureHistory, GeneratedPassword, Password, User};
 
     #[derive(Default)]
@@ -305,7 +301,7 @@ mod tests {
         }
         for (listener, username, password, verdict) in [
             (None, "$tenant/c/ann", "one", "allow ann of c"),
-            (None, "ann", "one", "allow ann of a"),
+            (None, "ann", "one", "deny NotAuthorized"),
             (None, "ann", "two", "allow ann of b"),
             (None, "ann", "of a user in a database", "pass"),
             (None, "$tenant/a/ann", "two", "deny BadUserNameOrPassword"),
@@ -331,8 +327,33 @@ mod tests {
         (10..60).for_each(|n| set_fast(&book, &format!("$tenant/{n}/ann"), &n.to_string()));
         let generated = GeneratedPassword::random().expect("random");
         book.0.lock().insert("$tenant/99/ann".into(), User { password: Some(generated.hash()), scram: None });
-        assert_eq!(judge(&passwords, &login_at(None, "ann", generated.expose())), "allow ann of 99");
+        assert_eq!(judge(&passwords, &login_at(None, "ann", "a guess")), "pass");
         assert_eq!(cache.checks(), CHECKED_USERS_MAX as u64);
+        assert_eq!(judge(&passwords, &login_at(None, "ann", generated.expose())), "allow ann of 99");
         assert_eq!(judge(&passwords, &login_at(None, "$tenant/59/ann", "59")), "allow ann of 59");
+    }
+
+    #[test]
+    fn a_password_that_two_namesakes_have_admits_neither() {
+        for (others, twin) in [
+            (0, "ann"),
+            (0, "$tenant/z/ann"),
+            (CHECKED_USERS_MAX, "$tenant/z/ann"),
+            (NAMESAKES_MAX - 1, "$tenant/z/ann"),
+        ] {
+            let book = Arc::new(Book::default());
+            let passwords = Passwords::new(book.clone(), 0, cache()).expect("threads");
+            let verdict = |listener| judge(&passwords, &login_at(listener, "ann", "factory"));
+            set_fast(&book, "$tenant/a/ann", "factory");
+            (0..others).for_each(|n| set_fast(&book, &format!("$tenant/m{n}/ann"), &n.to_string()));
+            assert_eq!(verdict(None), "allow ann of a");
+            set_fast(&book, twin, "factory");
+            for attempt in ["hashed", "cached"] {
+                assert!(!verdict(None).starts_with("allow"), "{twin} after {others} others, {attempt}");
+            }
+            assert_eq!(verdict(Some("a")), "allow ann of a");
+            book.0.lock().remove(twin);
+            assert_eq!(verdict(None), "allow ann of a");
+        }
     }
 }

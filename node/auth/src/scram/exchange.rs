@@ -8,7 +8,7 @@ use mqtt::{ReasonCode, Tenant};
 
 use super::message::{ClientFinal, ClientFirst, MALFORMED};
 use super::{Decoys, Verifier};
-use crate::username::{local_name, stored_name};
+use crate::username::{AMBIGUOUS, local_name, stored_name};
 use crate::{CredentialRevision, Exchange, Failure, Outcome, Principal, Reply, Users, prepare_username};
 
 /// An unknown user and a wrong password get the same answer, so that neither is revealed.
@@ -97,7 +97,7 @@ struct AwaitFinal {
     identity: Arc<str>,
     /// See [`Users::assigns_tenant`].
     assigns_tenant: bool,
-    /// The users that can answer the challenge, in order of precedence.
+    /// The users that can answer the challenge.
     candidates: Vec<(Arc<str>, Arc<Verifier>)>,
     /// What the challenge was derived from.
     verifier: Arc<Verifier>,
@@ -113,13 +113,16 @@ impl AwaitFinal {
         let last = ClientFinal::parse(data)?;
         let auth_message = format!("{},{}", self.signed, last.without_proof);
         let verifies = |verifier: &Verifier| verifier.verifies(&last.proof, auth_message.as_bytes());
-        let proven = self.candidates.iter().find(|(_, verifier)| verifies(verifier));
+        let mut proven = self.candidates.iter().filter(|(_, verifier)| verifies(verifier));
         if self.candidates.is_empty() {
             // An unknown user takes as long as a known one.
             std::hint::black_box(verifies(&self.verifier));
         }
         let bound = last.channel_binding == self.gs2_header.as_bytes() && last.nonce == self.nonce;
-        let (name, verifier) = proven.filter(|_| bound).ok_or(WRONG)?;
+        let (name, verifier) = proven.next().filter(|_| bound).ok_or(WRONG)?;
+        if proven.next().is_some() {
+            return Err(AMBIGUOUS);
+        }
         let signature = BASE64.encode(verifier.sign(auth_message.as_bytes()));
         // The verifier is as old as the challenge, and the client decides how old that is.
         let revision = self.users.is_replicated(name).then(|| CredentialRevision::of_verifier(verifier));

@@ -13,7 +13,7 @@ use state::{Change, Unchanged, UserBatch};
 use util::env;
 
 use super::first_user;
-use super::users::{check_cost, check_new_user, hash_of, name_of, verifier_of};
+use super::users::{check_cost, check_new_user, hash_of, name_of, verifier_of, warn_of_namesake};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -22,6 +22,7 @@ use crate::request::{Body, Reply, check_bounds, run_to_completion};
 use crate::settings::{BatchUser, GeneratedUser, USER_BATCH_MAX, UserBatchRequest, UserBatchResult};
 use crate::tenancy::View;
 use crate::tenancy::allowance::Allowance;
+use crate::warning::Warning;
 
 /// Fits a full batch of the longest names.
 pub const BODY_MAX_BYTES: usize = 4 << 20;
@@ -29,6 +30,7 @@ pub const BODY_MAX_BYTES: usize = 4 << 20;
 pub async fn add(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Body(UserBatchRequest { mut users, replace, scram, dry_run }): Body<UserBatchRequest>,
 ) -> Reply<UserBatchResult> {
@@ -52,6 +54,7 @@ pub async fn add(
             let replaced = if replace { existing.len() } else { 0 };
             let shown = format!("{count} users from {first} to {last}, replacing {replaced}");
             audit::noted(&caller.name, "users_set", &shown, committed)?;
+            users.iter().any(|(name, _)| warn_of_namesake(&member, &view, name, &warning));
         }
         Ok(view.show(UserBatchResult { generated, existing }))
     })

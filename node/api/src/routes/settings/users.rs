@@ -22,6 +22,7 @@ use crate::settings::{USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::contents::{Inventory, Kind};
 use crate::tenancy::{Name, View};
+use crate::warning::Warning;
 
 /// Longest password that fits into a CONNECT, bytes.
 const PASSWORD_MAX_BYTES: usize = 65_535;
@@ -65,6 +66,7 @@ pub async fn list(
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Name(name): Name,
     Body(user): Body<UserRequest>,
@@ -82,7 +84,9 @@ pub async fn set(
         let stored = name.clone();
         let wanted = env::blocking(move || change_of(stored, user, before.as_ref(), verifiers)).await?;
         check_new_user(&member, &view, &name)?;
-        change(&node, &caller, "user_set", wanted).await
+        change(&node, &caller, "user_set", wanted).await?;
+        warn_of_namesake(&member, &view, &name, &warning);
+        Ok(())
     })
     .await
 }
@@ -102,6 +106,23 @@ pub async fn remove(
         change(&node, &caller, "user_removed", Change::RemoveUser { name }).await
     })
     .await
+}
+
+/// Returns whether the user has a namesake. Passwords are not compared, or a tenant could test guesses at another's.
+pub(super) fn warn_of_namesake(member: &Member, view: &View, name: &str, warning: &Warning) -> bool {
+    let is_at_risk = {
+        let state = member.broker.state();
+        let settings = state.settings();
+        settings.has_namesake(name) && settings.user(name).is_some_and(|user| !user.has_generated_password())
+    };
+    if is_at_risk {
+        warning.set(&format!(
+            "the username \"{}\" is not unique in the cluster: if its password is not either, logins are refused on \
+             shared listeners. Use a unique password, or the tenant's own host name or port",
+            view.local_name(name).unwrap_or(name).escape_default()
+        ));
+    }
+    is_at_risk
 }
 
 pub(super) fn name_of(name: &str) -> Result<Arc<str>, ApiError> {

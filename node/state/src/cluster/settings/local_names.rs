@@ -26,8 +26,8 @@ impl Borrow<str> for Oldest {
     }
 }
 
-/// The users with each local name, in the order of their creation. The oldest has precedence, so a new user cannot take
-/// over the logins of an existing one.
+/// The users with each local name, in the order of their creation. The oldest are checked first, so a new user cannot
+/// displace an existing one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LocalNames {
     users: CowMap<Vec<Arc<str>>, Oldest>,

@@ -9,7 +9,7 @@ use util::heap;
 use super::local_names::LocalNames;
 use super::{Change, Settings};
 use crate::cluster::Cluster;
-use crate::limits::{LEGACY_USERS_MAX, LOGIN_CANDIDATES_MAX, USERS_MAX};
+use crate::limits::{LEGACY_USERS_MAX, USERS_MAX};
 use crate::outcome::Unchanged;
 
 /// Users with their names, which are distinct.
@@ -71,8 +71,17 @@ impl Settings {
     /// See [`auth::Directory::candidates`].
     pub fn login_candidates(&self, name: &str) -> Vec<(Arc<str>, User)> {
         let of_tenants = self.local_names.get(name).filter_map(|global| self.users.get_key_value(global));
-        let users = self.users.get_key_value(name).into_iter().chain(of_tenants.take(LOGIN_CANDIDATES_MAX));
+        let users =
+            self.users.get_key_value(name).into_iter().chain(of_tenants.take(auth::NAMESAKES_MAX + 1));
         users.map(|(name, user)| (Arc::clone(name), user.clone())).collect()
+    }
+
+    /// Whether a login with this user's local name may also mean another user.
+    pub fn has_namesake(&self, user: &str) -> bool {
+        let local = self.tenant_of(user).map_or(user, |(_, local)| local);
+        let outside = self.users.get_key_value(local).map(|(name, _)| name);
+        self.tenant_count() > 0
+            && outside.into_iter().chain(self.local_names.get(local)).any(|name| **name != *user)
     }
 
     /// All users, in an order from which [`Self::set_user`] restores their precedence.
