@@ -50,14 +50,14 @@ impl Authority {
         self.0.pem()
     }
 
-    /// Issues a certificate for localhost and 127.0.0.1, usable as server and as client.
+    /// Issues a certificate for localhost, 127.0.0.1 and `*.mqtt.localhost`, usable as server and as client.
     pub fn issue(&self, name: &str) -> Issued {
         self.issue_in_unit(name, None)
     }
 
     /// As [`Self::issue`], with an organizational unit in the subject.
     pub fn issue_in_unit(&self, name: &str, unit: Option<&str>) -> Issued {
-        let names = ["localhost".to_owned(), "127.0.0.1".to_owned()];
+        let names = ["localhost", "127.0.0.1", "*.mqtt.localhost"].map(str::to_owned);
         let mut params = CertificateParams::new(names).expect("names");
         params.distinguished_name.push(DnType::CommonName, name);
         if let Some(unit) = unit {

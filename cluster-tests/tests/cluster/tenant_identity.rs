@@ -1,11 +1,11 @@
 //! How clients get their tenant, and how ACL rules and bans tell tenants apart.
 
 use std::io::{Read as _, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::cluster::{Cluster, PortBlock};
+use cluster_tests::cluster::{Cluster, PortBlock, rookery};
 use cluster_tests::login::{
     BAD_PASSWORD, BANNED, NOT_AUTHORIZED, assert_refused, connect, connect_as, leased, token,
 };
@@ -150,4 +150,62 @@ fn listeners_certificates_and_tokens_name_the_tenant() {
     socket.write_all(&[proxy::text(proxied), mqtt::connect(&anonymous)].concat()).expect("sent");
     socket.read_exact(&mut [0]).expect("a CONNACK");
     assert_in(&cluster, "b", &anonymous);
+}
+
+#[test]
+fn the_server_name_selects_the_tenant_and_the_credentials_must_confirm_it() {
+    let (mut ports, dir) = (PortBlock::reserve(), tempfile::tempdir().expect("a directory"));
+    let address = ports.address();
+    tls::write(dir.path(), &tls::authority().issue("devices"));
+    let [cert, key] = [tls::CERT_FILE, tls::KEY_FILE].map(|name| dir.path().join(name));
+    let cluster = start(&format!(
+        "{AUTH}allow_anonymous = true\nchain = [\"users\", \"jwt\"]\n\
+         [auth.jwt]\nsecret = {SECRET:?}\nrequire_exp = false\ntenant_claim = \"org\"\ntenant_required = false\n\
+         [listeners.tls.devices]\nbind = \"{address}\"\ntenant_domain = \"mqtt.localhost\"\n\
+         cert_file = {cert:?}\nkey_file = {key:?}\n"
+    ));
+    let password_file = dir.path().join("password");
+    std::fs::write(&password_file, "factory").expect("written");
+    for (tenant, warns) in [("a", false), ("b", true)] {
+        let line = format!(
+            "users add mqtt --tenant {tenant} --password-file {} --api {}",
+            password_file.display(),
+            cluster.api(1)
+        );
+        let said = rookery(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!((said.code, said.stderr.contains("is not unique")), (Some(0), warns), "{said:?}");
+    }
+    let jwt =
+        |org: Option<&str>| Some(("ann", token(SECRET.as_bytes(), &json!({ "sub": "ann", "org": org }))));
+    let factory = |user| Some((user, "factory".to_owned()));
+    for (host, login, tenant) in [
+        ("a.mqtt.localhost", factory("mqtt"), Some("a")),
+        ("b.mqtt.localhost", factory("mqtt"), Some("b")),
+        // Resumes its TLS session.
+        ("a.mqtt.localhost", factory("mqtt"), Some("a")),
+        ("localhost", factory("mqtt"), None),
+        ("localhost", factory("$tenant/b/mqtt"), Some("b")),
+        ("a.mqtt.localhost", factory("$tenant/b/mqtt"), None),
+        ("c.mqtt.localhost", factory("mqtt"), None),
+        ("a.mqtt.localhost", jwt(Some("a")), Some("a")),
+        ("a.mqtt.localhost", jwt(Some("b")), None),
+        ("a.mqtt.localhost", jwt(None), None),
+        ("a.mqtt.localhost", None, None),
+    ] {
+        let options = login
+            .iter()
+            .fold(Options::v5(&fresh("device")), |options, (user, password)| options.user(user, password));
+        let result = leased(Version::V5, || {
+            let session = rustls::ClientConnection::new(tls::trusting(), host.try_into().expect("a name"));
+            let tcp = TcpStream::connect(address).expect("listening");
+            let (mut stream, mut connack) = (rustls::StreamOwned::new(session.expect("TLS"), tcp), [0; 4]);
+            stream.write_all(&mqtt::connect(&options)).expect("sent");
+            stream.read_exact(&mut connack).expect("a CONNACK");
+            if connack[3] == 0 { Ok(stream) } else { Err(mqtt::Error::Refused(connack[3])) }
+        });
+        assert_eq!(result.is_ok(), tenant.is_some(), "{host}, {login:?}");
+        if let Some(tenant) = tenant {
+            assert_in(&cluster, tenant, &options);
+        }
+    }
 }

@@ -198,7 +198,7 @@ impl Access {
 }
 
 fn source_of(login: &Login) -> Option<LoginSource<'_>> {
-    Some(LoginSource { address: login.address?.ip(), tenant: login.tenant.as_ref() })
+    Some(LoginSource { address: login.address?.ip(), tenant: login.fixed_tenant() })
 }
 
 #[cfg(test)]

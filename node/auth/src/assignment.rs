@@ -18,8 +18,8 @@ pub(crate) fn assign(
 ) -> Result<Option<Tenant>, Failure> {
     match named {
         Some(name) => name.parse().map(Some).map_err(|_| INVALID_TENANT),
-        None if is_required && login.tenant.is_none() => Err(NO_TENANT),
-        None => Ok(login.tenant.clone()),
+        None if is_required && login.fixed_tenant().is_none() => Err(NO_TENANT),
+        None => Ok(login.fixed_tenant().cloned()),
     }
 }
 

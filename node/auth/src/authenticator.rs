@@ -44,11 +44,18 @@ pub struct Login {
     pub since_ms: u64,
     /// What earlier failed log-ins mean for this one.
     pub failure_history: FailureHistory,
-    /// The tenant of its listener.
+    /// The tenant of its listener, or of its TLS server name.
     pub tenant: Option<Tenant>,
+    /// The client has chosen `tenant` itself, which proves nothing.
+    pub is_tenant_requested: bool,
 }
 
 impl Login {
+    /// The tenant that the operator has assigned to its listener.
+    pub(crate) fn fixed_tenant(&self) -> Option<&Tenant> {
+        self.tenant.as_ref().filter(|_| !self.is_tenant_requested)
+    }
+
     pub fn common_name(&self) -> Option<&str> {
         self.certificate.as_ref()?.common_name.as_deref()
     }

@@ -81,7 +81,7 @@ impl Authenticator for CertificateAuthenticator {
             (_, Err(failure)) => return judge(Verdict::Deny(failure)),
             (Some(name), Ok(tenant)) => (name, tenant),
             // It could otherwise get in as an anonymous client, outside its tenant.
-            (None, Ok(Some(tenant))) if login.tenant.as_ref() != Some(&tenant) => {
+            (None, Ok(Some(tenant))) if login.fixed_tenant() != Some(&tenant) => {
                 return judge(Verdict::Deny(NAMELESS));
             }
             (None, Ok(_)) => return judge(Verdict::Pass),

@@ -211,8 +211,10 @@ impl NamedListeners {
             return Ok(true);
         }
         let Some((listener, name)) = Named::disabled(section) else { return Ok(false) };
-        // `tenant` was a valid name before it became a key.
-        if name != "tenant" && listener.section().keys().iter().any(|key| key.name == name) {
+        // These were valid names before they became keys.
+        if !["tenant", "tenant_domain"].contains(&name)
+            && listener.section().keys().iter().any(|key| key.name == name)
+        {
             return Ok(false);
         }
         check_name(name)?;

@@ -15,7 +15,7 @@ use super::listener_limits::ListenerLimits;
 use super::proxy::{ForwardedPolicy, ProxySources};
 use super::sockets::{TcpListener, TcpStream};
 use super::tcp::canonical;
-use super::tls::Acceptor;
+use super::tls::{Acceptor, TenantDomain};
 use super::websocket::OriginPolicy;
 
 /// Connections that the system may complete before they are accepted.
@@ -57,6 +57,8 @@ pub struct ListenerOptions {
     pub durability: Durability,
     /// The tenant of all its clients. `None`: their authentication decides.
     pub tenant: Option<Tenant>,
+    /// Lets the TLS server name select a tenant, unless there is a fixed one.
+    pub tenant_domain: Option<TenantDomain>,
     /// The proxies that may connect, which must send a PROXY protocol header. `None`: anybody may, without
     /// one.
     pub proxies: Option<ProxySources>,
@@ -82,6 +84,7 @@ impl ListenerOptions {
             acceptor: None,
             durability: Durability::default(),
             tenant: None,
+            tenant_domain: None,
             proxies: None,
             forwarded: None,
             origins: Arc::default(),

@@ -13,6 +13,7 @@ use super::listener::ListenerOptions;
 use super::listener_limits::ListenerLimits;
 use super::mailbox::{Mailbox, ToLoop};
 use super::sockets::TcpStream;
+use super::tls::TenantDomain;
 
 /// What all connections of a loop have in common that came through one listener, unless it or the limits were
 /// reconfigured between them.
@@ -24,6 +25,7 @@ pub(super) struct Entrance {
     durability: Durability,
     listener: Option<&'static str>,
     tenant: Option<Tenant>,
+    pub(super) tenant_domain: Option<TenantDomain>,
 }
 
 /// The entrances of a loop that are in use.
@@ -38,6 +40,7 @@ impl Entrances {
                 && Arc::ptr_eq(&entrance.share, &options.share)
                 && entrance.durability == options.durability
                 && entrance.tenant == options.tenant
+                && entrance.tenant_domain == options.tenant_domain
         });
         if let Some(same) = same {
             return same.clone();
@@ -50,6 +53,7 @@ impl Entrances {
             durability: options.durability,
             listener: options.name,
             tenant: options.tenant.clone(),
+            tenant_domain: options.tenant_domain.clone(),
         });
         self.0.retain(|entrance| Arc::strong_count(entrance) > 1);
         self.0.push(new.clone());

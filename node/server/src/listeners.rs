@@ -15,6 +15,7 @@ pub(super) fn configured(listener: &ListenerConfig<'_>, options: &ListenerOption
         name: Some(listener.name()),
         durability: listener.durability,
         tenant: listener.tenant.map(|name| name.0.clone()),
+        tenant_domain: listener.tls.and_then(|tls| tls.tenant_domain.clone()),
         proxies: listener.proxy_protocol.then(|| ProxySources(listener.proxy_trusted.to_vec())),
         forwarded: listener.has_http_proxies().then(|| {
             let trusted = ProxySources(listener.forwarded_trusted.to_vec());

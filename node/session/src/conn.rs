@@ -168,9 +168,14 @@ impl Conn {
         self.tenant.get()
     }
 
-    /// The tenant to which the client's listener assigns all clients.
+    /// The tenant to which the client's listener assigns all clients, or else the one that its TLS server name selects.
     pub fn listener_tenant(&self) -> Option<&Tenant> {
-        self.transport.tenant()
+        self.transport.tenant().or_else(|| self.transport.requested_tenant())
+    }
+
+    /// Whether the client has chosen the [`Self::listener_tenant`] itself, so that its credentials must confirm it.
+    pub fn has_requested_tenant(&self) -> bool {
+        self.transport.tenant().is_none() && self.transport.requested_tenant().is_some()
     }
 
     #[inline]

@@ -128,6 +128,11 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// The tenant that the client has selected with its TLS server name.
+    fn requested_tenant(&self) -> Option<&Tenant> {
+        None
+    }
+
     /// The tenant to which the client's listener assigns all clients.
     fn tenant(&self) -> Option<&Tenant> {
         None

@@ -119,6 +119,7 @@ impl Dispatcher {
         let password = login.password.as_ref().map(Password::expose);
         // Appended only if there is one, so that the other keys match those of older releases.
         let tenant = login.tenant.iter().map(|tenant| Some(tenant.name().as_bytes()));
+        let tenant = tenant.chain(login.is_tenant_requested.then_some(None));
         self.context.tag(fields.into_iter().chain([password]).chain(tenant))
     }
 

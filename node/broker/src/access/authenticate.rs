@@ -81,6 +81,7 @@ impl Authentication {
             address: conn.address(),
             certificate,
             tenant: tenant.cloned(),
+            is_tenant_requested: conn.has_requested_tenant(),
         };
         login.failure_history = self.access.load().failure_history(&login);
         let bytes = size_of::<Login>()
@@ -174,6 +175,7 @@ impl Authentication {
             address: conn.address(),
             since_ms: env::boot_ms(),
             tenant: tenant.cloned(),
+            is_tenant_requested: conn.has_requested_tenant(),
             ..Login::default()
         };
         let is_reauthentication = conn.is_accepted();
@@ -317,6 +319,10 @@ impl Authentication {
             return Some(BANNED);
         }
         if user.is_none() && !self.access.load().admits_anonymous() {
+            return Some(NOT_PROVED);
+        }
+        // Anybody can send any server name.
+        if user.is_none() && conn.has_requested_tenant() && self.acl.policy().asks_clients() {
             return Some(NOT_PROVED);
         }
         if let Some(failure) = self.tenant_refusal(conn, request.client_id, user) {

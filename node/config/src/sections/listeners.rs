@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use auth::{Network, TenantName};
-use net::{AllowedOrigin, ForwardedHeader, RECORD_BYTES, TlsFiles};
+use net::{AllowedOrigin, ForwardedHeader, RECORD_BYTES, TenantDomain, TlsFiles};
 use session::Durability;
 use util::settings::{range, section};
 
@@ -133,6 +133,10 @@ section! {
         /// decides.
         #[applies(NewConnections)]
         tenant: Option<TenantName> = None;
+        /// Lets the TLS server name (SNI) select the tenant: with mqtt.example.com, a client of acme.mqtt.example.com
+        /// must log in to the tenant acme. For other names, authentication decides. Ignored if tenant is set.
+        #[applies(NewConnections)]
+        tenant_domain: Option<TenantDomain> = None;
         /// Maximum concurrent connections on this listener. 0: only limits.max_connections applies.
         #[applies(Reload)]
         max_connections: u32 = 0;

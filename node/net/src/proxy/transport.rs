@@ -118,6 +118,10 @@ impl Transport for ProxiedTransport {
         self.below.listener()
     }
 
+    fn requested_tenant(&self) -> Option<&Tenant> {
+        self.below.requested_tenant()
+    }
+
     fn tenant(&self) -> Option<&Tenant> {
         self.below.tenant()
     }

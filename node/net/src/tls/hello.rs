@@ -1,5 +1,7 @@
-//! Reads from a ClientHello how large the records may be that the client accepts. rustls reads that message
-//! too, but neither honours nor reports these extensions.
+//! Reads the server name and the record size limit from a ClientHello. rustls reads that message too, but its unbuffered
+//! connection reports neither.
+
+use std::task::Poll;
 
 /// A longer ClientHello is not examined. Those of small devices have some hundred bytes.
 const HELLO_MAX_BYTES: usize = 16 << 10;
@@ -9,7 +11,8 @@ const CLIENT_HELLO: u8 = 1;
 const HANDSHAKE_HEADER_BYTES: usize = 4;
 const VERSION_AND_RANDOM_BYTES: usize = 2 + 32;
 
-/// Extensions: RFC 6066, section 4, and RFC 8449.
+/// Extensions: RFC 6066, sections 3 and 4, and RFC 8449.
+const SERVER_NAME: [u8; 2] = [0, 0];
 const MAX_FRAGMENT_LENGTH: [u8; 2] = [0, 1];
 const RECORD_SIZE_LIMIT: [u8; 2] = [0, 28];
 
@@ -25,56 +28,78 @@ pub enum Hello {
 
 /// Reads what has arrived.
 pub fn read(bytes: &[u8]) -> Hello {
-    const NONE: Hello = Hello::Whole(None);
+    match parse(bytes, limit) {
+        Poll::Pending => Hello::Partial,
+        Poll::Ready(limit) => Hello::Whole(limit),
+    }
+}
+
+/// The host name in a complete ClientHello.
+pub(super) fn server_name(bytes: &[u8]) -> Option<Box<str>> {
+    let host_name = |hello: &[u8]| {
+        let (_, data) = extensions(hello)?.find(|(kind, _)| *kind == SERVER_NAME)?;
+        // A list whose only entry has the type `host_name`.
+        let (name, _) = field(field(data, 2)?.0.strip_prefix(&[0])?, 2)?;
+        str::from_utf8(name).ok().map(Box::from)
+    };
+    if let Poll::Ready(name) = parse(bytes, host_name) { name } else { None }
+}
+
+/// Passes the body of the ClientHello to `extract`, once it is complete.
+fn parse<T>(bytes: &[u8], extract: fn(&[u8]) -> Option<T>) -> Poll<Option<T>> {
     let (mut rest, mut message) = (&bytes[..bytes.len().min(HELLO_MAX_BYTES)], Vec::new());
     // One record, unless the client splits the message.
     while let Some((kind, after)) = rest.split_first() {
         if *kind != HANDSHAKE_RECORD || after.first().is_some_and(|version| *version != 3) {
-            return NONE;
+            return Poll::Ready(None);
         }
         // After the version.
         let Some((length, data)) = after.get(2..).and_then(<[u8]>::split_first_chunk::<2>) else { break };
         let length = usize::from(u16::from_be_bytes(*length));
         if length == 0 {
-            return NONE;
+            return Poll::Ready(None);
         }
         let (data, after) = data.split_at(length.min(data.len()));
         message.extend_from_slice(data);
         rest = after;
         if message.first().is_some_and(|kind| *kind != CLIENT_HELLO) {
-            return NONE;
+            return Poll::Ready(None);
         }
         if let Some((header, body)) = message.split_first_chunk::<HANDSHAKE_HEADER_BYTES>()
             && let Some(hello) = body.get(..number(&header[1..]))
         {
-            return Hello::Whole(limit(hello));
+            return Poll::Ready(extract(hello));
         }
     }
-    if bytes.len() >= HELLO_MAX_BYTES { NONE } else { Hello::Partial }
+    if bytes.len() >= HELLO_MAX_BYTES { Poll::Ready(None) } else { Poll::Pending }
 }
 
-/// The smallest limit that the extensions name.
-fn limit(hello: &[u8]) -> Option<u16> {
+/// The type and data of each extension, up to the first malformed one.
+fn extensions(hello: &[u8]) -> Option<impl Iterator<Item = ([u8; 2], &[u8])>> {
     // Session id, cipher suites, compression methods.
     let (_, rest) = field(hello.get(VERSION_AND_RANDOM_BYTES..)?, 1)?;
     let (_, rest) = field(rest, 2)?;
     let (_, rest) = field(rest, 1)?;
     let (mut extensions, _) = field(rest, 2)?;
-    let mut least = None;
-    while let Some((kind, rest)) = extensions.split_first_chunk::<2>() {
+    Some(std::iter::from_fn(move || {
+        let (kind, rest) = extensions.split_first_chunk::<2>()?;
         let (data, rest) = field(rest, 2)?;
-        let limit = match (*kind, data) {
-            (MAX_FRAGMENT_LENGTH, [code @ 1..=4]) => Some(256 << code),
-            // The limit counts one byte that TLS 1.3 adds. Less than 64 is not allowed.
-            (RECORD_SIZE_LIMIT, [high, low]) => {
-                Some(u16::from_be_bytes([*high, *low])).filter(|limit| *limit >= 64).map(|limit| limit - 1)
-            }
-            _ => None,
-        };
-        least = [least, limit].into_iter().flatten().min();
         extensions = rest;
-    }
-    least
+        Some((*kind, data))
+    }))
+}
+
+/// The smallest limit that the extensions name.
+fn limit(hello: &[u8]) -> Option<u16> {
+    let limits = extensions(hello)?.filter_map(|extension| match extension {
+        (MAX_FRAGMENT_LENGTH, [code @ 1..=4]) => Some(256 << code),
+        // The limit counts one byte that TLS 1.3 adds. Less than 64 is not allowed.
+        (RECORD_SIZE_LIMIT, [high, low]) => {
+            Some(u16::from_be_bytes([*high, *low])).filter(|limit| *limit >= 64).map(|limit| limit - 1)
+        }
+        _ => None,
+    });
+    limits.min()
 }
 
 /// Splits off a value that follows its length, a number of `length_bytes` bytes.

@@ -22,6 +22,8 @@ pub(crate) struct Session {
     tls: UnbufferedServerConnection,
     /// The listener's settings, until the ClientHello is complete.
     greeting: Option<Arc<ServerConfig>>,
+    /// From the ClientHello, until the transport takes it.
+    pub server_name: Option<Box<str>>,
     /// What the client has sent of an incomplete record or handshake message.
     incoming: Vec<u8>,
     /// Records to be sent.
@@ -37,6 +39,7 @@ impl Session {
         Ok(Self {
             tls: UnbufferedServerConnection::new(config.clone())?,
             greeting: Some(config),
+            server_name: None,
             incoming: Vec::new(),
             outgoing: Vec::new(),
             has_ended: false,
@@ -99,7 +102,7 @@ impl Session {
             config.max_fragment_size = Some(size);
             self.tls = UnbufferedServerConnection::new(Arc::new(config))?;
         }
-        self.greeting = None;
+        (self.greeting, self.server_name) = (None, hello::server_name(bytes));
         Ok(true)
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct TlsTransport {
     state: Mutex<State>,
     /// The names in the client's certificate, once it is verified.
     certificate: OnceLock<Arc<Certificate>>,
+    /// The tenant that the server name selects.
+    requested_tenant: OnceLock<Tenant>,
     /// Nothing more will be written: close_notify follows what is left.
     finishing: AtomicBool,
     /// The socket has not taken all records. Otherwise its owner does not wait for the lock when it is writable.
@@ -51,6 +53,7 @@ impl TlsTransport {
             tcp,
             state: Mutex::new(State { session, unsent: None, writing: false, again: false, finished: false }),
             certificate: OnceLock::new(),
+            requested_tenant: OnceLock::new(),
             finishing: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
         })
@@ -74,7 +77,7 @@ impl TlsTransport {
         let (was_shaking_hands, waited) = (state.session.is_shaking_hands(), state.session.outgoing.len());
         let result = state.session.receive(bytes, plain);
         if was_shaking_hands && result.is_ok() && !state.session.is_shaking_hands() {
-            self.identify(&state.session);
+            self.identify(&mut state.session);
             let kind =
                 if state.session.is_resumed() { Metric::TlsResumed } else { Metric::TlsFullHandshakes };
             self.context().counters.increment(kind);
@@ -117,8 +120,14 @@ impl TlsTransport {
         self.tcp.shut();
     }
 
-    /// Records the names in the verified certificate. One that cannot be read names nobody.
-    fn identify(&self, session: &Session) {
+    /// Records the requested tenant, and the names in the verified certificate. One that cannot be read names nobody.
+    fn identify(&self, session: &mut Session) {
+        let server_name = session.server_name.take();
+        if let Some(tenant) =
+            server_name.and_then(|name| self.tcp.entrance.tenant_domain.as_ref()?.tenant(&name))
+        {
+            self.requested_tenant.get_or_init(|| tenant);
+        }
         if let Some(Ok(certificate)) = session.client_certificate().map(client_certificate::parse) {
             self.certificate.get_or_init(|| Arc::new(certificate));
         }
@@ -225,6 +234,10 @@ impl Transport for TlsTransport {
 
     fn tenant(&self) -> Option<&Tenant> {
         self.tcp.tenant()
+    }
+
+    fn requested_tenant(&self) -> Option<&Tenant> {
+        self.requested_tenant.get()
     }
 
     fn is_full(&self) -> bool {

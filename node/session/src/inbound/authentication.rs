@@ -167,6 +167,9 @@ impl Inbound {
         let Some(outcome) = conn.handshake().take_outcome() else { return };
         let identify = |principal: Option<Arc<Principal>>| -> Result<_, Failure> {
             let Some(mut principal) = principal.map(Arc::unwrap_or_clone) else { return Ok(None) };
+            if principal.tenant.is_none() && conn.has_requested_tenant() {
+                return Err(auth::NO_TENANT);
+            }
             namespace::assign(&mut principal, conn.listener_tenant())?;
             Ok(Some(principal))
         };
