@@ -17,7 +17,7 @@ pub use memory::{MemoryAccount, MemoryUsage, held_within_tenant, share_of};
 pub use owner::Owner;
 pub use reservation::{Exhausted, Priority, Reservation};
 pub use scheduler::{Lane, ReadScheduler, ReadSlot};
-pub use share::{equal_share, water_level};
+pub use share::{Subdivision, equal_share, room_with_overdraft, water_level};
 
 #[cfg(test)]
 mod tests;

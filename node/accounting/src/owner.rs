@@ -12,6 +12,8 @@ pub enum Owner {
     User(Arc<str>),
     /// An anonymous client, by its client ID.
     Client(Arc<str>),
+    /// The publishes of an API key, by its name. The name is global if they go to a tenant.
+    ApiKey(Arc<str>),
     /// All owners within a tenant. See [`Owner::outermost`].
     Tenant(Arc<str>),
     Stream(Arc<str>),
@@ -41,7 +43,11 @@ impl Owner {
     /// The tenant that its global name belongs to.
     pub fn tenant(&self) -> Option<&str> {
         match self {
-            Self::User(name) | Self::Client(name) | Self::Stream(name) | Self::Queue(name) => {
+            Self::User(name)
+            | Self::Client(name)
+            | Self::ApiKey(name)
+            | Self::Stream(name)
+            | Self::Queue(name) => {
                 name.strip_prefix(TENANT_PREFIX)?.split_once('/').map(|(tenant, _)| tenant)
             }
             Self::Tenant(_) | Self::Flow(_) | Self::Joint(_) | Self::Node => None,
@@ -59,6 +65,7 @@ impl fmt::Display for Owner {
         match self {
             Self::User(name) => write!(f, "user {name:?}"),
             Self::Client(id) => write!(f, "client {id:?}"),
+            Self::ApiKey(name) => write!(f, "API key {name:?}"),
             Self::Tenant(name) => write!(f, "tenant {name:?}"),
             Self::Stream(name) => write!(f, "stream {name:?}"),
             Self::Queue(name) => write!(f, "queue {name:?}"),

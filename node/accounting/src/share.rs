@@ -19,6 +19,44 @@ pub fn water_level(capacity: u64, demand_max: u64, usage: impl Fn(u64) -> u64) -
     low
 }
 
+/// What an owner that holds `held` may add to a store with a configured limit. Small owners may exceed the limit by an
+/// eighth. Headroom within it would take capacity from a fleet that has the store to itself.
+pub fn room_with_overdraft(limit: u64, used: u64, held: u64) -> u64 {
+    let overdraft = limit.saturating_add(limit / 8).saturating_sub(used);
+    limit.saturating_sub(used).max(crate::share_of(overdraft, held))
+}
+
+/// Divides a tenant's share among its owners, by water-filling.
+#[derive(Debug, Default)]
+pub struct Subdivision {
+    /// For each owner from the smallest on: what all hold if none exceeds it, and what the smaller ones hold.
+    steps: Vec<(u64, u64)>,
+}
+
+impl Subdivision {
+    pub fn new(mut holdings: Vec<u64>) -> Self {
+        holdings.sort_unstable();
+        let mut below = 0;
+        let steps = holdings.iter().zip((1..=holdings.len() as u64).rev()).map(|(held, rest)| {
+            let step = (below + held * rest, below);
+            below += held;
+            step
+        });
+        Self { steps: steps.collect() }
+    }
+
+    pub fn total(&self) -> u64 {
+        self.steps.last().map_or(0, |(total, _)| *total)
+    }
+
+    /// What each owner may hold, if together they may hold `share`.
+    pub fn level(&self, share: u64) -> u64 {
+        let satisfied = self.steps.partition_point(|(total, _)| *total <= share);
+        let rest = (self.steps.len() - satisfied) as u64;
+        self.steps.get(satisfied).map_or(share, |(_, below)| (share - below) / rest)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -56,5 +94,11 @@ mod tests {
     fn the_level_is_zero_if_nothing_fits_and_does_not_overflow() {
         assert_eq!(water_level(10, 100, |level| 11 + level), 0);
         assert_eq!(water_level(u64::MAX, u64::MAX, |level| level), u64::MAX);
+    }
+
+    #[test]
+    fn a_subdivision_cuts_the_largest_owners_first() {
+        let owners = Subdivision::new(vec![100, 10, 50]);
+        assert_eq!([0, 15, 70, 130, 160, 500].map(|share| owners.level(share)), [0, 5, 30, 70, 160, 500]);
     }
 }

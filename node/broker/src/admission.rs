@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use accounting::{Category, Class, Exhausted, MemoryUsage, Owner, Reservation, held_within_tenant, share_of};
 use auth::User;
-use mqtt::{Publication, topic};
+use mqtt::{Publication, tenant, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
@@ -16,6 +16,7 @@ use state::{
 use util::rate_limit::RateLimit;
 
 use crate::node::LocalNode;
+use crate::publish::delayed::final_topic;
 use crate::subscribe::filters::Filters;
 use crate::subscribe::index::IndexLock;
 
@@ -296,7 +297,10 @@ impl StateAdmission {
             }
         }
         let user = conn.and_then(Conn::principal).map(|principal| &principal.name);
-        let owner = Owner::of_publisher(user, publication.publisher);
+        let owner = match tenant::of_topic(final_topic(publication.topic)) {
+            Some(tenant) if conn.is_none() => Owner::Tenant(tenant.into()),
+            _ => Owner::of_publisher(user, publication.publisher),
+        };
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
         let reserved = self.reserve(state, Category::Retained, &owner, 0, take);
         if reserved.is_none() {

@@ -1,4 +1,5 @@
-//! The queue between the broker and the thread `flows`. Its capacity is shared among owners, and pushing never waits.
+//! The queue between the broker and the thread `flows`. Its capacity is shared among tenants and other owners,
+//! and pushing never waits.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl Intake {
         }
         let charged = inner.charged + charge;
         if charged > self.capacity / 2 {
-            let owner = owner();
+            let owner = owner().outermost().into_owned();
             let held = inner.held.get(&owner).copied().unwrap_or(0) + charge;
             if held > self.capacity.saturating_sub(charged) * HELD_PER_FREE {
                 return false;

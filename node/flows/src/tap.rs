@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use accounting::Owner;
-use mqtt::{Message, Publication, QoS, topic};
+use mqtt::{Message, Publication, QoS, tenant, topic};
 use serde_json::Value as Json;
 use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
@@ -26,11 +26,14 @@ const CONDITIONS_PER_PUBLISH: usize = 16;
 const DEFERRED_AFTER_EXPENSIVE: u32 = 32;
 const TOO_BUSY: &str = "the node is too busy to evaluate flows for every message";
 
-/// The owner of a connection, or of the client `publisher` if that has none any more.
-fn owner(conn: Option<&Conn>, publisher: &str) -> Owner {
+/// The owner of a connection, or of a message whose publisher has none.
+fn owner(conn: Option<&Conn>, Message { topic, publisher, .. }: &Message) -> Owner {
+    if let Some(tenant) = tenant::of_topic(topic).filter(|_| conn.is_none()) {
+        return Owner::Tenant(tenant.into());
+    }
     match conn.and_then(Conn::principal) {
         Some(user) => Owner::User(user.name.clone()),
-        None => Owner::Client(conn.map_or(publisher, |conn| conn.client()).into()),
+        None => Owner::Client(conn.map_or(&**publisher, |conn| conn.client()).into()),
     }
 }
 
@@ -91,7 +94,7 @@ impl FlowTap {
             event,
             birth_position,
         };
-        if !self.intake.push(Offer::Arrival(arrival, handled.clone()), || owner(from, &message.publisher)) {
+        if !self.intake.push(Offer::Arrival(arrival, handled.clone()), || owner(from, &message)) {
             self.interests.each(&message.topic, is_event, |taker| {
                 if !handled.contains(&taker.flow.cluster_queue) {
                     taker.flow.counters.dropped(1, TOO_BUSY);
@@ -197,7 +200,7 @@ impl Tap for FlowTap {
         let (name, count) = (events.name, events.recipients.len() as u64);
         let message = events.message.clone();
         let deliveries = Deliveries { events, at_ms: env::wall_ms(), address: self.address_of(to) };
-        if !self.intake.push(Offer::Deliveries(deliveries), || owner(to, &message.publisher)) {
+        if !self.intake.push(Offer::Deliveries(deliveries), || owner(to, &message)) {
             self.events_lost(name, count, TOO_BUSY);
         }
     }

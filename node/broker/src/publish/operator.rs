@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use accounting::Owner;
 use cluster::raft::Abandoned;
-use mqtt::{Message, QoS, ReasonCode, topic};
+use mqtt::{Message, QoS, ReasonCode, tenant, topic};
 use state::{ApiCredential, Command, DelayedId, Outcome, Publish, RefusalCause, Unchanged};
 use tokio::sync::oneshot;
 
 use super::Publisher;
 use super::admit::{Admitted, Candidate};
+use super::delayed::final_topic;
 use super::refusal::reason_code;
 use crate::node::credential::current_credential;
 use crate::node::log::ChangeFailed;
@@ -30,6 +31,16 @@ pub struct Published {
 impl Published {
     fn refused(reason: ReasonCode) -> Self {
         Self { matched: false, reason, delayed: None }
+    }
+}
+
+/// Whose turn at the log a message takes: its flow's, or its API key's within the tenant of its topic.
+fn owner_of(message: &Message, credential: Option<&ApiCredential>) -> Owner {
+    let key = if let Some(ApiCredential::Key { name, .. }) = credential { &**name } else { "" };
+    match tenant::of_topic(final_topic(&message.topic)) {
+        _ if !message.publisher.is_empty() => Owner::of_publisher(None, &message.publisher),
+        Some(tenant) => Owner::ApiKey([tenant::PREFIX, tenant, "/", key].concat().into()),
+        None => Owner::ApiKey(key.into()),
     }
 }
 
@@ -57,9 +68,9 @@ impl Publisher {
         } else {
             let of_state = self.node.state().routing().fan_out(&message.topic);
             let fan_out = of_state + self.dispatcher.fan_out(&message.topic);
-            let (this, owner) = (self.clone(), Owner::of_publisher(None, &message.publisher));
             // Read now, because another task may end the wait.
             let credential = current_credential();
+            let (this, owner) = (self.clone(), owner_of(&message, credential.as_ref()));
             let cost = self.pacer.cost_of_publish(fan_out, message.size_bytes());
             if self.pacer.is_overrun_by(&owner) {
                 answer(Ok(Published::refused(reason_code(RefusalCause::LogFull))));

@@ -20,7 +20,7 @@ impl DelayedHandler<'_> {
         let cluster = self.publisher.cluster;
         match change {
             DelayedChange::Add { delayed, exactly_once, or_refuse, limits, quota } => {
-                let room = self.delayed.check_room(delayed, limits, quota.as_ref());
+                let room = self.delayed.check_room(delayed, limits, quota.as_ref(), cluster);
                 self.delay(delayed, *exactly_once, *or_refuse, room)
             }
             DelayedChange::Deliver { rules, .. } if *rules != cluster.settings.rules().1 => {

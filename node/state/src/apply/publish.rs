@@ -199,7 +199,9 @@ fn retain(
     cx: &mut Context,
 ) {
     match retained.check_quotas(&message.borrow(), user.map(AsRef::as_ref), &cluster.settings) {
-        Ok(()) => retained.publish(message, retained_owner(cluster, user, &message.publisher), &cx.limits),
+        Ok(()) => {
+            retained.publish(message, retained_owner(cluster, user, &message.publisher), &cx.limits, cluster)
+        }
         Err(refusal) => {
             refusal.report(1, &mut cx.effects);
             retained.refuse(&message.topic);

@@ -246,6 +246,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A tenant is one owner of retained messages, delayed messages and message IDs.
+    #[inline]
+    pub(crate) fn has_tenant_shares(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

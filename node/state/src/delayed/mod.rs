@@ -16,7 +16,7 @@ use self::usage::DelayedUsage;
 use crate::cow::CowMap;
 use crate::limits::{DelayedLimit, DelayedLimits, DelayedQuota};
 use crate::memory::message_bytes;
-use crate::{DelayedId, Incarnation};
+use crate::{Cluster, DelayedId, Incarnation};
 
 /// A message that waits for its time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,8 +126,9 @@ impl DelayedMessages {
         delayed: &Delayed,
         limits: &DelayedLimits,
         quota: Option<&DelayedQuota>,
+        cluster: &Cluster,
     ) -> Result<(), DelayedLimit> {
-        self.usage.check(delayed, limits, quota)
+        self.usage.check(delayed, limits, quota, cluster)
     }
 
     /// Removes it if it is due.

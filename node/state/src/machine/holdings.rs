@@ -113,6 +113,7 @@ impl State {
         let of_sessions = match owner {
             Owner::User(user) => self.sessions().charged_bytes(Some(&**user), ""),
             Owner::Client(client) => self.sessions().charged_bytes(None, client),
+            Owner::Tenant(tenant) => self.sessions.tenant_charged_bytes(tenant) as usize,
             _ => 0,
         };
         of_sessions + self.routing.retained.charged_bytes(owner) + self.delayed.charged_bytes(owner)

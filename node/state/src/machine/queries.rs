@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use mqtt::Publication;
 
 use super::State;
@@ -139,7 +140,7 @@ impl State {
 
     /// Approximate memory of a tenant's sessions, and of its retained and delayed messages.
     pub fn tenant_charged_bytes(&self, name: &str) -> u64 {
-        self.usage_view().tenant_charged_bytes(name)
+        self.charged_bytes(&Owner::Tenant(name.into())) as u64
     }
 
     /// The cost of releasing or sweeping a claim. `clean_fan_out` counts the clean subscribers of a topic.

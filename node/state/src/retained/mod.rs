@@ -8,27 +8,29 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use accounting::{Owner, share_of};
+use accounting::{Owner, held_within_tenant, room_with_overdraft};
 use mqtt::topic::has_wildcard;
 use mqtt::{Message, Publication, QoS};
 use util::heap;
 
 use self::levels::LevelIndex;
-use self::owners::RetainedOwners;
+use self::owners::{RetainedOwners, RetainedUsage};
 use self::replay::Revision;
 use crate::cow::CowMap;
 use crate::limits::NodeLimits;
 use crate::memory::message_bytes;
 use crate::record::is_expired;
-use crate::{Cluster, QuotaKey, QuotaRefusal, QuotaScope, Resource, Settings, UserTotals};
-
-/// Small owners may exceed a limit by this fraction of it. Headroom within the limit would take capacity from a fleet that
-/// has it to itself.
-const OVERDRAFT_DIVISOR: u64 = 8;
+use crate::{Cluster, QuotaKey, QuotaRefusal, QuotaScope, Resource, Settings};
 
 /// The owner of a message that is retained now.
 pub(crate) fn retained_owner(cluster: &Cluster, user: Option<&Arc<str>>, publisher: &str) -> Option<Owner> {
     cluster.charges_retained_to_owners().then(|| Owner::of_publisher(user, publisher))
+}
+
+/// The entry of a message in [`Retained::by_namespace`].
+fn namespace_of(topic: &str, owner: Option<&Owner>) -> Option<Owner> {
+    let tenant = mqtt::tenant::of_topic(topic).map(|tenant| Owner::Tenant(tenant.into()));
+    tenant.or_else(|| owner.filter(|owner| **owner == Owner::Node).cloned())
 }
 
 /// The message of a topic, and when it was set.
@@ -56,8 +58,8 @@ pub(crate) struct Retained {
     /// What the messages allocate.
     message_bytes: usize,
     owners: RetainedOwners,
-    /// The part of `bytes` that is within each tenant's topics.
-    by_tenant: UserTotals,
+    /// What is within each tenant's topics, and under [`Owner::Node`] what the API has retained outside them.
+    by_namespace: RetainedOwners,
     /// Publishes that were not retained because of the limits. Not in snapshots.
     refused: u64,
 }
@@ -70,6 +72,7 @@ impl Retained {
         message: &Publication<'_>,
         owner: Option<&Owner>,
         limits: &NodeLimits,
+        cluster: &Cluster,
     ) -> bool {
         if message.payload.is_empty() {
             return true;
@@ -78,20 +81,41 @@ impl Retained {
             Some(old) => (0, message.size_bytes().saturating_sub(old.message.size_bytes())),
             None => (1, message.size_bytes()),
         };
-        let held = owner.map(|owner| self.owners.usage(owner)).unwrap_or_default();
-        let room = |limit: u64, used: usize, held: usize| {
-            let free = limit.saturating_sub(used as u64);
-            let with_overdraft = limit.saturating_add(limit / OVERDRAFT_DIVISOR).saturating_sub(used as u64);
-            if owner.is_some() { free.max(share_of(with_overdraft, held as u64)) } else { free }
+        let held = owner.map(|owner| self.held(message.topic, owner, cluster)).unwrap_or_default();
+        let room = |limit: u64, used: usize, held: usize| match owner {
+            Some(_) => room_with_overdraft(limit, used as u64, held as u64),
+            None => limit.saturating_sub(used as u64),
         };
         more_messages <= room(limits.retained_messages.into(), self.len(), held.messages)
             && more_bytes as u64 <= room(limits.retained_bytes, self.bytes, held.bytes)
     }
 
+    /// What an owner counts as holding when it retains on `topic`. The API and services act for the topic's tenant.
+    fn held(&self, topic: &str, owner: &Owner, cluster: &Cluster) -> RetainedUsage {
+        let own = self.owners.usage(owner);
+        let namespace = namespace_of(topic, Some(owner)).filter(|_| cluster.has_tenant_shares());
+        let Some(all) = namespace.map(|namespace| self.by_namespace.usage(&namespace)) else { return own };
+        if owner.tenant().is_none() {
+            return all;
+        }
+        let within = |own: usize, all: usize| held_within_tenant(own as u64, all as u64) as usize;
+        RetainedUsage {
+            messages: within(own.messages, all.messages),
+            bytes: within(own.bytes, all.bytes),
+            ..own
+        }
+    }
+
     /// Handles a publish with RETAIN. If it exceeds the limits, the topic is left without a retained message:
     /// the earlier one is outdated.
-    pub(crate) fn publish(&mut self, message: &Arc<Message>, owner: Option<Owner>, limits: &NodeLimits) {
-        if self.has_room(&message.borrow(), owner.as_ref(), limits) {
+    pub(crate) fn publish(
+        &mut self,
+        message: &Arc<Message>,
+        owner: Option<Owner>,
+        limits: &NodeLimits,
+        cluster: &Cluster,
+    ) {
+        if self.has_room(&message.borrow(), owner.as_ref(), limits, cluster) {
             self.set(message, owner);
         } else {
             self.refuse(&message.topic);
@@ -107,7 +131,7 @@ impl Retained {
     /// A tenant holds what is retained in its topics, and a user what it has published.
     pub(crate) fn bytes_of(&self, key: QuotaKey<'_>) -> u64 {
         match key.scope {
-            QuotaScope::Tenant => self.by_tenant.get(key.name) as u64,
+            QuotaScope::Tenant => self.by_namespace.usage(&Owner::Tenant(key.name.into())).bytes as u64,
             QuotaScope::User => self.owners.usage(&Owner::User(key.name.into())).bytes as u64,
         }
     }
@@ -140,13 +164,16 @@ impl Retained {
 
     /// The memory that `owner` is charged.
     pub(crate) fn charged_bytes(&self, owner: &Owner) -> usize {
-        self.owners.usage(owner).charged
+        match owner {
+            Owner::Tenant(_) | Owner::Node => self.by_namespace.usage(owner).charged,
+            _ => self.owners.usage(owner).charged,
+        }
     }
 
     pub(crate) fn check_invariants(&self) {
         debug_assert_eq!(self.topics.len(), self.len(), "every retained message is indexed");
         debug_assert!(self.expiries.len() <= self.len() && self.at_qos0 <= self.len());
-        debug_assert!(self.len() > 0 || (self.bytes == 0 && self.by_tenant.is_empty()));
+        debug_assert!(self.len() > 0 || (self.bytes == 0 && self.by_namespace.is_empty()));
     }
 
     pub(crate) fn refused(&self) -> u64 {
@@ -186,8 +213,8 @@ impl Retained {
             }
         };
         self.bytes += message.size_bytes();
-        if let Some(tenant) = mqtt::tenant::of_topic(&topic) {
-            self.by_tenant.replace(tenant, 0, message.size_bytes());
+        if let Some(namespace) = namespace_of(&topic, owner.as_deref()) {
+            self.by_namespace.charge(namespace, message);
         }
         self.message_bytes += message_bytes(&message.borrow());
         self.at_qos0 += usize::from(message.qos == QoS::AtMostOnce);
@@ -204,8 +231,8 @@ impl Retained {
             self.owners.release(owner, old);
         }
         self.bytes -= old.size_bytes();
-        if let Some(tenant) = mqtt::tenant::of_topic(topic) {
-            self.by_tenant.replace(tenant, old.size_bytes(), 0);
+        if let Some(namespace) = namespace_of(topic, kept.owner.as_deref()) {
+            self.by_namespace.release(&namespace, old);
         }
         self.message_bytes -= message_bytes(&old.borrow());
         self.at_qos0 -= usize::from(old.qos == QoS::AtMostOnce);
@@ -247,7 +274,7 @@ impl Retained {
             + heap::btree::<(u64, Arc<str>)>(self.expiries.len())
             + self.message_bytes
             + self.owners.heap_bytes()
-            + self.by_tenant.heap_bytes()
+            + self.by_namespace.heap_bytes()
     }
 
     pub(crate) fn revision(&self) -> Revision {

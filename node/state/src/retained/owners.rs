@@ -31,6 +31,10 @@ impl RetainedOwners {
         self.usage.get(owner).copied().unwrap_or_default()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.usage.is_empty()
+    }
+
     /// Returns the interned owner.
     pub(super) fn charge(&mut self, owner: Owner, message: &Message) -> Arc<Owner> {
         let owner = self.usage.key_mut(&owner).cloned().unwrap_or_else(|| Arc::new(owner));
@@ -65,7 +69,7 @@ impl RetainedOwners {
 
 fn key_bytes(owner: &Owner) -> usize {
     let name_bytes = match owner {
-        Owner::User(name) | Owner::Client(name) => heap::arc(name.len()),
+        Owner::User(name) | Owner::Client(name) | Owner::Tenant(name) => heap::arc(name.len()),
         _ => 0,
     };
     heap::arc(size_of::<Owner>()) + name_bytes

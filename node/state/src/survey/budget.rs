@@ -2,9 +2,9 @@
 //! gives the reasons.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use accounting::{Owner, equal_share, water_level};
+use accounting::{Owner, Subdivision, equal_share, water_level};
 
 use super::ledger::{Account, Extent, Ledger};
 use super::{Backlog, Evictor, FrozenBacklogs};
@@ -116,18 +116,50 @@ struct Planner<'a> {
     held_max_bytes: u64,
     /// An owner that holds no more than this loses nothing: an equal share, unless it has the store to itself.
     protected_bytes: u64,
+    /// Tenants, and owners outside them. Levels and thresholds apply to these.
+    owners: usize,
+    /// Empty if one tenant has the store to itself, whose owners then share it directly.
+    tenants: BTreeMap<&'a str, Subdivision>,
 }
 
 impl<'a> Planner<'a> {
     fn new(budget: &'a DiskBudget, ledger: &'a Ledger) -> Self {
-        let owners = ledger.accounts.len();
+        let mut holdings = BTreeMap::<_, Vec<u64>>::new();
+        for account in &ledger.accounts {
+            if let Some(tenant) = account.owner.tenant() {
+                holdings.entry(tenant).or_default().push(account.held_bytes());
+            }
+        }
+        holdings.retain(|_, own| own.len() < ledger.accounts.len());
+        let owners = ledger.accounts.len() - holdings.values().map(|own| own.len() - 1).sum::<usize>();
+        let tenants: BTreeMap<_, _> =
+            holdings.into_iter().map(|(name, own)| (name, Subdivision::new(own))).collect();
+        let held =
+            ledger.accounts.iter().map(Account::held_bytes).chain(tenants.values().map(Subdivision::total));
         Self {
             budget,
             ledger,
             live_bytes: ledger.store_bytes_if(|_, _| 1.0),
-            held_max_bytes: ledger.accounts.iter().map(Account::held_bytes).max().unwrap_or(0),
+            held_max_bytes: held.max().unwrap_or(0),
             protected_bytes: if owners > 1 { equal_share(budget.bytes, owners) } else { 0 },
+            owners,
+            tenants,
         }
+    }
+
+    /// An account's part of a level or threshold.
+    fn part(&self, account: &Account, bytes: u64) -> u64 {
+        let tenant = account.owner.tenant().and_then(|tenant| self.tenants.get(tenant));
+        tenant.map_or(bytes, |tenant| tenant.level(bytes))
+    }
+
+    fn exceeds(&self, account: &Account, threshold: u64) -> bool {
+        account.held_bytes() > self.part(account, threshold)
+    }
+
+    /// As [`Self::exceeds`], once the account's evictable messages are cut down to `level`.
+    fn exceeds_at(&self, account: &Account, level: u64, threshold: u64) -> bool {
+        held_at(account, self.part(account, level)) > self.part(account, threshold)
     }
 
     fn percent(&self, part: u64) -> u64 {
@@ -136,7 +168,11 @@ impl<'a> Planner<'a> {
 
     /// The fraction of its evictable messages that an owner keeps at a level.
     fn kept(&self, account: &Account, level: u64) -> f64 {
-        if account.held_bytes() <= self.protected_bytes { 1.0 } else { fraction_below(account, level) }
+        if self.exceeds(account, self.protected_bytes) {
+            fraction_below(account, self.part(account, level))
+        } else {
+            1.0
+        }
     }
 
     fn live_bytes_at(&self, level: u64) -> u64 {
@@ -162,7 +198,7 @@ impl<'a> Planner<'a> {
 
     /// Cuts the owner's largest backlogs to a common size, at which it holds `level`.
     fn cuts(&self, account: &Account, level: u64) -> Vec<Cut> {
-        let ledger = self.ledger;
+        let (ledger, level) = (self.ledger, self.part(account, level));
         let own: BTreeSet<u32> = ledger.extents_of(account).iter().filter_map(|e| e.backlog).collect();
         let backlogs = || own.iter().map(|index| &ledger.backlogs[*index as usize]);
         let usage = |size: u64| {
@@ -187,7 +223,7 @@ impl<'a> Planner<'a> {
     fn headroom(&self, level: u64) -> u64 {
         let level = if self.budget.when_full == WhenFull::Refuse { u64::MAX } else { level };
         let kept = |account: &Account, extent: &Extent| {
-            extent.backlog.map_or(1.0, |_| fraction_below(account, level))
+            extent.backlog.map_or(1.0, |_| fraction_below(account, self.part(account, level)))
         };
         self.budget.bytes.saturating_sub(self.ledger.store_bytes_if(kept))
     }
@@ -221,20 +257,20 @@ impl<'a> Planner<'a> {
         let lowest_level = percent(self.protected_bytes, EVICT_PERCENT);
         let evictable_threshold = accounts
             .iter()
-            .any(|account| account.pinned_bytes() > self.protected_bytes)
+            .any(|account| account.pinned_bytes() > self.part(account, self.protected_bytes))
             .then(|| self.headroom(lowest_level))
             .filter(|headroom| *headroom < self.percent(MARGIN_PERCENT))
             .map_or(u64::MAX, |headroom| headroom * factor);
-        let minimum = equal_share(self.budget.bytes, accounts.len()) / MINIMUM_SHARE_DIVISOR;
+        let minimum = equal_share(self.budget.bytes, self.owners) / MINIMUM_SHARE_DIVISOR;
         let overdraft = self.percent(OVERDRAFT_PERCENT).saturating_sub(self.live_bytes_at(level));
         let guaranteed = overdraft.saturating_mul(REFUSE_FACTOR).min(self.protected_bytes);
         let garbage_threshold = self.garbage_threshold();
-        largest_first(accounts.iter().filter(|account| account.held_bytes() > minimum).filter(|account| {
+        largest_first(accounts.iter().filter(|account| self.exceeds(account, minimum)).filter(|account| {
             let is_over = match self.is_evictable(account) {
-                true => held_at(account, lowest_level) > evictable_threshold.max(guaranteed),
-                false => account.held_bytes() > threshold.max(guaranteed),
+                true => self.exceeds_at(account, lowest_level, evictable_threshold.max(guaranteed)),
+                false => self.exceeds(account, threshold.max(guaranteed)),
             };
-            is_over || held_at(account, level) > garbage_threshold
+            is_over || self.exceeds_at(account, level, garbage_threshold)
         }))
     }
 
@@ -245,7 +281,7 @@ impl<'a> Planner<'a> {
         }
         let threshold = self.unreserved_bytes().saturating_mul(CLOSE_FACTOR).max(self.protected_bytes);
         let closed =
-            refused.iter().filter(|account| !self.is_evictable(account) && account.held_bytes() > threshold);
+            refused.iter().filter(|account| !self.is_evictable(account) && self.exceeds(account, threshold));
         closed.filter_map(|account| account.sink).collect()
     }
 

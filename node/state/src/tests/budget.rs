@@ -358,3 +358,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_tenant_has_one_share_however_many_users_it_has() {
+    for when_full in [WhenFull::DropOldest, WhenFull::Refuse] {
+        let mut rig = rig(when_full);
+        rig.offline_as("$tenant/calm/ann", "$tenant/calm/c", &["m"]);
+        rig.store("m", 30);
+        for n in 0..20 {
+            let name = format!("$tenant/greedy/{n}");
+            rig.offline_as(&name, &name, &[format!("s/{n}")]);
+        }
+        (0..200).for_each(|n| _ = rig.flood(&format!("s/{}", n % 20), 1));
+        assert_eq!(rig.flood("m", 3), 3, "{when_full:?}");
+        assert!(!rig.has_lost(&session("$tenant/calm/c")), "{when_full:?}");
+        assert!(rig.stored_bytes() <= BUDGET_BYTES + 10 * RECORD_BYTES, "{when_full:?}");
+    }
+}

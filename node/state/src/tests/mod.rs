@@ -53,6 +53,7 @@ mod streams;
 mod subscribing;
 mod takeover;
 mod tenant_features;
+mod tenant_shares;
 mod user_groups;
 mod walking;
 mod wall;

@@ -40,7 +40,7 @@ fn kib(topic: &str, qos: usize) -> Message {
 }
 
 impl Rig {
-    fn set_tenant(&mut self, name: &str, config: TenantConfig) {
+    pub(super) fn set_tenant(&mut self, name: &str, config: TenantConfig) {
         let tenant = name.parse().expect("a name");
         assert_eq!(self.run(1, Command::Settings(Change::SetTenant { tenant, config })), Outcome::Ok);
     }

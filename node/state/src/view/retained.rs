@@ -80,7 +80,12 @@ impl<'a> RetainedView<'a> {
     /// Whether a publish through `node` could be retained now, within that node's limits or its owner's overdraft.
     pub fn has_room(self, publication: &Publication<'_>, user: Option<&Arc<str>>, node: NodeId) -> bool {
         let owner = retained_owner(self.cluster, user, publication.publisher);
-        self.routing.retained.has_room(publication, owner.as_ref(), &self.cluster.nodes.limits(node))
+        self.routing.retained.has_room(
+            publication,
+            owner.as_ref(),
+            &self.cluster.nodes.limits(node),
+            self.cluster,
+        )
     }
 
     /// Whether a quota limits the retained bytes of the user, or of the topic's tenant.

@@ -20,11 +20,4 @@ impl UsageView<'_> {
             ..self.sessions.usage_of(key, &self.cluster.nodes)
         }
     }
-
-    pub(crate) fn tenant_charged_bytes(&self, name: &str) -> u64 {
-        let key = QuotaKey::tenant(name);
-        self.sessions.tenant_charged_bytes(name)
-            + self.routing.retained.bytes_of(key)
-            + self.routing.usage.delayed_bytes(key)
-    }
 }

@@ -109,7 +109,12 @@ impl Admission<'_> {
             return Ok(());
         }
         let owner = retained_owner(self.view.cluster, self.user, self.message.publisher);
-        if self.view.routing.retained.has_room(&self.message, owner.as_ref(), &self.cx.limits) {
+        if self.view.routing.retained.has_room(
+            &self.message,
+            owner.as_ref(),
+            &self.cx.limits,
+            self.view.cluster,
+        ) {
             return Ok(());
         }
         Err(Refusal { cause: RefusalCause::RetainedLimit, owner })

@@ -1,9 +1,9 @@
 //! The identity of a message: its `msg-id`, within the scope of its publisher.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use mqtt::{Properties, Property, Publication};
+use mqtt::{Properties, Property, Publication, tenant};
 
-use crate::CONSUMER_PREFIX;
+use crate::{CONSUMER_PREFIX, Cluster};
 
 /// 128 bits of SHA-256. A collision would lose a message, so the hash must withstand chosen input.
 pub(super) type Digest = [u8; 16];
@@ -22,12 +22,52 @@ pub fn message_id(properties: &[u8]) -> Option<&str> {
 pub(super) struct ScopedId {
     /// Only decides whose IDs are evicted, so a collision loses no message.
     pub owner: u64,
+    /// The owner before [`Cluster::has_tenant_shares`].
+    pub legacy_owner: u64,
     pub digest: Digest,
+}
+
+/// An owner within a tenant consists of this byte, 32 bits of the tenant's hash, and 24 bits of its own.
+const TENANT_MARK: u64 = 0xff << 56;
+const OWN_BITS: u32 = 24;
+
+/// The hash of an owner's tenant. One in 256 other owners gets one by chance, and has that tenant to itself.
+pub(super) fn tenant_of(owner: u64) -> Option<u32> {
+    (owner >= TENANT_MARK).then_some((owner >> OWN_BITS) as u32)
+}
+
+/// Whose message it is.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Scope<'a> {
+    user: Option<&'a str>,
+    /// The declared tenant of the client ID.
+    of_client: Option<&'a str>,
+    /// The tenant that holds the ID. It follows from the input of the digest, so an ID always has the same owner.
+    tenant: Option<&'a str>,
+}
+
+impl<'a> Scope<'a> {
+    #[inline]
+    pub(super) fn of(message: &Publication<'a>, user: Option<&'a str>, cluster: &Cluster) -> Self {
+        let Publication { topic, publisher, properties, .. } = *message;
+        if properties.is_empty() {
+            return Self::default();
+        }
+        let of_client = cluster.settings.tenant_of(publisher).map(|(tenant, _)| tenant);
+        let tenant = match user {
+            _ if !cluster.has_tenant_shares() => None,
+            Some(user) => tenant::split_name(user).map(|(tenant, _)| tenant),
+            None if publisher.is_empty() || publisher.starts_with(CONSUMER_PREFIX) => tenant::of_topic(topic),
+            None => of_client,
+        };
+        Self { user, of_client, tenant }
+    }
 }
 
 impl ScopedId {
     /// The client ID is not part of the scope, because a retry may come from a new one.
-    pub(super) fn of(message: &Publication<'_>, user: Option<&str>, tenant: Option<&str>) -> Option<Self> {
+    pub(super) fn of(message: &Publication<'_>, scope: Scope<'_>) -> Option<Self> {
+        let Scope { user, of_client, tenant } = scope;
         let id = message_id(message.properties)?.as_bytes();
         let Publication { topic, payload, publisher, .. } = *message;
         let (kind, name, topic, payload) = match user {
@@ -37,13 +77,16 @@ impl ScopedId {
             // A flow copies the property from any user's message, and to every row that it derives from it.
             None if publisher.starts_with(CONSUMER_PREFIX) => ("flow", publisher, topic, payload),
             // A sink outside tenants may take the messages of several.
-            None => ("anonymous", tenant.unwrap_or_default(), "", &[][..]),
+            None => ("anonymous", of_client.unwrap_or_default(), "", &[][..]),
         };
         let (kind, name) = (kind.as_bytes(), name.as_bytes());
-        Some(Self {
-            owner: u64::from_le_bytes(hash(&[kind, name])),
-            digest: hash(&[kind, name, topic.as_bytes(), payload, id]),
-        })
+        let legacy_owner = u64::from_le_bytes(hash(&[kind, name]));
+        let owner = tenant.map_or(legacy_owner, |tenant| {
+            let tenant = u64::from(u32::from_le_bytes(hash(&[tenant.as_bytes()])));
+            TENANT_MARK | tenant << OWN_BITS | legacy_owner >> (u64::BITS - OWN_BITS)
+        });
+        let digest = hash(&[kind, name, topic.as_bytes(), payload, id]);
+        Some(Self { owner, legacy_owner, digest })
     }
 }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use mqtt::Publication;
 use serde::{Deserialize, Serialize};
 
-use self::id::ScopedId;
+use self::id::{Scope, ScopedId};
 use self::table::{IdTable, Partition};
 use super::Routing;
 use super::sinks::Sink;
@@ -56,16 +56,13 @@ fn is_within(window_ms: Option<u64>, at_ms: u64, cluster: &Cluster) -> bool {
 /// A message being published. Its ID is hashed once, and only if a sink has a window.
 pub(crate) struct Candidate<'a> {
     message: Publication<'a>,
-    user: Option<&'a str>,
-    /// The publisher's tenant.
-    tenant: Option<&'a str>,
+    scope: Scope<'a>,
     id: OnceCell<Option<ScopedId>>,
 }
 
 impl<'a> Candidate<'a> {
     pub(crate) fn new(message: Publication<'a>, user: Option<&'a str>, cluster: &Cluster) -> Self {
-        let tenant = cluster.settings.tenant_of(message.publisher).map(|(tenant, _)| tenant);
-        Self { message, user, tenant, id: OnceCell::new() }
+        Self { message, scope: Scope::of(&message, user, cluster), id: OnceCell::new() }
     }
 }
 
@@ -110,11 +107,14 @@ impl Dedup {
 
     /// Records the ID of a message that `sink` has taken.
     pub(crate) fn record(&mut self, sink: &Sink, key: Key, cluster: &Cluster) {
-        let Key { feed, window_ms, id: ScopedId { owner, digest } } = key;
+        let Key { feed, window_ms, id: ScopedId { owner, legacy_owner, digest } } = key;
         let untracked =
             || TrackedSink { sink: sink.clone(), window_ms: None, totals: DedupTotals::default() };
         self.sinks.entry(feed).or_insert_with(untracked).window_ms = Some(window_ms);
         expire(&mut self.table, feed, Some(window_ms), cluster, REMOVED_PER_PUBLISH);
+        if legacy_owner != owner {
+            self.table.remove_from(Partition { feed, owner: legacy_owner }, digest);
+        }
         let at_ms = cluster.service_clock_ms();
         self.table.insert(RecordedId { partition: Partition { feed, owner }, at_ms, digest });
         self.evict(cluster, REMOVED_PER_PUBLISH);
@@ -132,15 +132,15 @@ impl Dedup {
         self.evict(cluster, budget);
     }
 
-    /// Evicts up to `max` IDs while there are too many. Taking them from the largest partition is max-min fair: an owner
-    /// that floods a sink shortens only its own window.
+    /// Evicts up to `max` IDs while there are too many. Taking them from the largest holder is max-min fair: an owner
+    /// or tenant that floods a sink shortens only its own window.
     fn evict(&mut self, cluster: &Cluster, max: usize) {
         let capacity = capacity(cluster);
         for _ in 0..max {
             if self.table.load() <= capacity {
                 return;
             }
-            let Some(id) = self.table.eviction_candidate() else { return };
+            let Some(id) = self.table.eviction_candidate(cluster.has_tenant_shares()) else { return };
             self.table.remove(id);
             if let Some(tracked) = self.sinks.get_mut(&id.partition.feed) {
                 tracked.totals.evicted += u64::from(is_within(tracked.window_ms, id.at_ms, cluster));
@@ -193,15 +193,11 @@ impl Routing {
     /// `None`: the sink has no window, or the message has no ID.
     #[inline]
     pub(crate) fn dedup_key(&self, sink: &Sink, candidate: &Candidate<'_>) -> Option<Key> {
-        let Candidate { message, user, tenant, id } = candidate;
+        let Candidate { message, scope, id } = candidate;
         if message.properties.is_empty() {
             return None;
         }
         let (feed, window_ms) = window_of(sink, &self.streams, &self.work_queues)?;
-        Some(Key {
-            feed,
-            window_ms: window_ms?,
-            id: (*id.get_or_init(|| ScopedId::of(message, *user, *tenant)))?,
-        })
+        Some(Key { feed, window_ms: window_ms?, id: (*id.get_or_init(|| ScopedId::of(message, *scope)))? })
     }
 }
