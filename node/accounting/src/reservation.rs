@@ -118,6 +118,11 @@ impl Reservation {
         self.held().load(Relaxed)
     }
 
+    /// As [`Self::held_by_owner`], for the owner's tenant if it has one.
+    pub fn held_by_outermost(&self) -> u64 {
+        self.held_by_tenant().unwrap_or_else(|| self.held()).load(Relaxed)
+    }
+
     /// How much this reservation may grow now. It never takes more than it leaves to its owner, so one slow client does
     /// not starve the other clients of its user.
     pub fn room(&self) -> u64 {

@@ -10,18 +10,19 @@ use mqtt::{Publication, tenant, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Claim, Command, Refusal, RefusalCause, State, StateBudget, Subscription, clean_subscription_cost,
-    persistent_subscription_cost, stored_message_cost,
+    Claim, Command, QuotaKey, QuotaRefusal, Refusal, RefusalCause, Resource, State, StateBudget,
+    Subscription, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
 use util::rate_limit::RateLimit;
 
 use crate::node::LocalNode;
 use crate::publish::delayed::final_topic;
+use crate::quotas::QuotaEnforcer;
 use crate::subscribe::filters::Filters;
 use crate::subscribe::index::IndexLock;
 
 /// The reason string of a refusal.
-pub(crate) const NO_MEMORY: &str = "the memory for sessions and subscriptions is exhausted";
+const NO_MEMORY: &str = "the memory for sessions and subscriptions is exhausted";
 
 /// A claim and a will up to this size are part of the cost of a connection, and are admitted with it.
 const CONNECTION_BYTES: u64 = 1 << 10;
@@ -46,8 +47,10 @@ pub(crate) type Reserved = Option<Reservation>;
 
 /// What an owner may add, in bytes.
 struct Room {
-    /// Its share of the budget.
+    /// Its share of the budget, within its memory quotas.
     share: u64,
+    /// The quota that bounds `share`, if one does.
+    quota: Option<QuotaRefusal>,
     /// Its share of the budget and the headroom, for small state that ends with its connection. It lets clean clients
     /// work on a node that is full of sessions.
     headroom: u64,
@@ -81,6 +84,7 @@ impl Used {
 pub struct StateAdmission {
     node: Arc<LocalNode>,
     index: Arc<IndexLock>,
+    quotas: Arc<QuotaEnforcer>,
     /// Serializes grants, because one SUBSCRIBE may take all the room. It is taken after the state's lock.
     granting: Mutex<()>,
     refused: AtomicU64,
@@ -89,10 +93,15 @@ pub struct StateAdmission {
 }
 
 impl StateAdmission {
-    pub(crate) fn new(node: &Arc<LocalNode>, index: &Arc<IndexLock>) -> Arc<Self> {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        index: &Arc<IndexLock>,
+        quotas: &Arc<QuotaEnforcer>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
             index: index.clone(),
+            quotas: quotas.clone(),
             granting: Mutex::default(),
             refused: AtomicU64::default(),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
@@ -304,7 +313,8 @@ impl StateAdmission {
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
         let reserved = self.reserve(state, Category::Retained, &owner, 0, take);
         if reserved.is_none() {
-            return Err(RefusalCause::NoMemory.with_owner(owner));
+            let quota = self.binding_quota(state, &owner);
+            return Err(quota.map_or_else(|| RefusalCause::NoMemory.with_owner(owner), Refusal::from));
         }
         Ok(reserved)
     }
@@ -321,6 +331,9 @@ impl StateAdmission {
         let index = self.index.read();
         let of_clean = if let Owner::User(user) = owner { index.charged_bytes(user) } else { anonymous_held };
         let (local, held) = (index.heap_bytes() as u64, state.charged_bytes(owner) + of_clean);
+        let tenant = if let Owner::Tenant(name) = owner { Some(&**name) } else { owner.tenant() };
+        let of_tenant = tenant
+            .map_or(0, |name| state.tenant_charged_bytes(name) + index.tenant_charged_bytes(name) as u64);
         drop(index);
         let others = state.cluster().state_budget_besides(self.node.me);
         let mut reservation = self.node.memory.reservation(category, owner);
@@ -329,15 +342,24 @@ impl StateAdmission {
         let usage = self.node.memory.usage();
         let used = Used::new(&usage, state, local);
         let (max, pending) = (usage.max_budget(Class::State), reservation.held_by_owner());
+        let of_tenant = of_tenant + reservation.held_by_outermost();
+        let user = if let Owner::User(name) = owner { Some(QuotaKey::user(name)) } else { None };
+        let usages =
+            [user.zip(Some(held as u64 + pending)), tenant.map(QuotaKey::tenant).zip(Some(of_tenant))];
+        let quotas = usages.into_iter().flatten().filter_map(|(key, used)| {
+            Some((state.settings().quota(key, Resource::MemoryBytes)?.saturating_sub(used), key))
+        });
         // Charges ignore sharing, so they can add up to more than there is.
-        let of_tenant = owner.tenant().map_or(0, |tenant| state.tenant_charged_bytes(tenant));
         let held = held_within_tenant(held as u64 + pending, of_tenant).min(used.total);
         let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
         // Other nodes report only their budgets, so a smaller one gets this node's proportion.
         let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
         let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
+        let share = share_of(used.free(usage.budget(Class::State), others.current), held);
+        let quota = quotas.min().filter(|(left, _)| *left <= share);
         let bytes = take(Room {
-            share: share_of(used.free(usage.budget(Class::State), others.current), held),
+            share: quota.map_or(share, |(left, _)| left),
+            quota: quota.map(|(_, key)| key.refusal(Resource::MemoryBytes)),
             headroom: share_of(used.free(with_headroom(max), with_headroom(others.max)), held).min(overdraft),
             clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
             session_text: least_max / SESSION_DIVISOR,
@@ -345,6 +367,23 @@ impl StateAdmission {
         });
         reservation.resize(bytes);
         (bytes > 0).then_some(reservation)
+    }
+
+    /// The quota that leaves the owner less memory than the budget does.
+    fn binding_quota(&self, state: &State, owner: &Owner) -> Option<QuotaRefusal> {
+        let mut quota = None;
+        self.reserve(state, Category::Sessions, owner, 0, |room| {
+            quota = room.quota;
+            0
+        });
+        quota
+    }
+
+    /// The reason string for a client that was just refused. The state must not be locked.
+    pub(crate) fn refusal_reason(&self, conn: &Conn, client_id: &str) -> String {
+        let owner = Owner::of_publisher(conn.principal().map(|principal| &principal.name), client_id);
+        let quota = self.binding_quota(&self.node.state(), &owner);
+        quota.map_or_else(|| NO_MEMORY.to_owned(), |quota| quota.exceeded.to_string())
     }
 
     fn all_or_nothing(
@@ -370,6 +409,10 @@ impl StateAdmission {
 
     /// The state must not be locked.
     pub(crate) fn note_refused(&self, count: u64, owner: &Owner, what: &str) {
+        let quota = self.binding_quota(&self.node.state(), owner);
+        if let Some(quota) = quota {
+            return self.quotas.note_refused(&quota, count);
+        }
         self.refused.fetch_add(count, Relaxed);
         if let Some(suppressed) = self.warnings.permit() {
             let usage = self.node.memory.usage();

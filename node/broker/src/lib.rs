@@ -150,8 +150,8 @@ impl Broker {
         let index = Arc::new(IndexLock::new(SubscriberIndex::new(&node.memory)));
         let pacer = Pacer::new(&node, &index, Path::Log);
         let backlogs = Backlogs::new(&node, &pacer, store, peers, config.backlog);
-        let admission = StateAdmission::new(&node, &index);
         let quotas = QuotaEnforcer::new(&node);
+        let admission = StateAdmission::new(&node, &index, &quotas);
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
         let queues = SessionQueues::new(&node, &acl, &backlogs, config.sharing.redeliver_refused);

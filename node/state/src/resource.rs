@@ -2,12 +2,14 @@
 
 use std::ops::{Index, IndexMut};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+const BODY_RESOURCES: usize = 6;
 
 /// Invokes a macro with the table of resources: one row of `Variant field { info }` each, where `field` is also the
 /// resource's name, and `info` the body of a [`ResourceInfo`].
 ///
-/// [`Quotas`] are stored in the order of the rows, so adding or moving one changes the stored format.
+/// The first [`BODY_RESOURCES`] rows are the stored body of [`Quotas`]. A later one needs optional fields in the format table.
 #[macro_export]
 macro_rules! with_resources {
     ($callback:ident) => {
@@ -47,6 +49,12 @@ macro_rules! with_resources {
                 description: "Publishes per second",
                 label: "publishes/s",
                 heading: "PUBLISHES/S",
+            }
+            MemoryBytes memory_bytes {
+                unit: Unit::Bytes { example: "64MiB" },
+                description: "Memory per node for sessions, subscriptions, and retained and delayed messages",
+                label: "memory bytes",
+                heading: "MEMORY",
             }
         }
     };
@@ -100,7 +108,7 @@ macro_rules! define_resources {
         }
 
         /// One value per resource, indexed by [`Resource`].
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct PerResource<T> {
             $(pub $field: T,)*
         }
@@ -138,6 +146,20 @@ pub type Usage = PerResource<u64>;
 /// Cluster-wide limits of a tenant or a user. `None`: unlimited.
 pub type Quotas = PerResource<Option<u64>>;
 
+impl Serialize for Quotas {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let body: [Option<u64>; BODY_RESOURCES] = std::array::from_fn(|at| self[Resource::ALL[at]]);
+        body.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Quotas {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let body = <[Option<u64>; BODY_RESOURCES]>::deserialize(deserializer)?;
+        Ok(Self::from_fn(|resource| body.get(resource as usize).copied().flatten()))
+    }
+}
+
 impl Quotas {
     pub fn is_unlimited(&self) -> bool {
         *self == Self::default()
@@ -163,6 +185,7 @@ mod tests {
             retained_bytes: Some(4),
             backlog_bytes: Some(5),
             publish_rate: Some(6),
+            memory_bytes: Some(7),
         };
         assert_eq!(postcard::to_stdvec(&quotas).expect("encodable"), [1, 1, 1, 2, 0, 1, 4, 1, 5, 1, 6]);
     }

@@ -6,11 +6,11 @@ use state::{PerResource, Resource};
 
 /// Defines a document with one field per resource, and its conversions from and to [`PerResource`].
 macro_rules! resource_document {
-    ($(#[$attribute:meta])* $name:ident { $($field:ident),* }: $value:ty) => {
+    ($(#[$attribute:meta])* $name:ident { $($(#[$each:meta])* $field:ident),* }: $value:ty) => {
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
         $(#[$attribute])*
         pub struct $name {
-            $(pub $field: $value,)*
+            $($(#[$each])* pub $field: $value,)*
         }
 
         impl From<PerResource<$value>> for $name {
@@ -40,11 +40,13 @@ macro_rules! resource_documents {
             #[serde(deny_unknown_fields)]
             #[schemars(transform = describe(Resource::Sessions, "Persistent sessions, connected or offline."))]
             #[schemars(transform = describe(Resource::PublishRate, "Messages per second."))]
-            QuotasRequest { $($field),* }: Option<u64>
+            // An older node refuses a resource that it does not know, even as `null`.
+            QuotasRequest { $(#[serde(skip_serializing_if = "Option::is_none")] $field),* }: Option<u64>
         }
 
         resource_document! {
             /// Cluster-wide usage of the resources that quotas limit.
+            #[serde(default)]
             #[schemars(transform = describe(
                 Resource::PublishRate,
                 "Messages per second. A user's is measured only under a quota for it."

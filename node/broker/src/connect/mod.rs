@@ -30,7 +30,7 @@ use self::events::ConnectionEvents;
 use self::flush::Flushes;
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
-use crate::admission::{NO_MEMORY, Reserved, StateAdmission};
+use crate::admission::{Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
 use crate::node::LocalNode;
@@ -137,7 +137,8 @@ impl ConnectHandler {
         }
         let mut pending = self.prepare(conn, request);
         let Ok(reserved) = self.admission.log_in(&pending.claim) else {
-            return conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, NO_MEMORY));
+            let why = self.admission.refusal_reason(conn, &pending.claim.client);
+            return conn.handshake().refuse(Reason::new(ReasonCode::QuotaExceeded, &why));
         };
         pending.reserved = reserved;
         if lease == LeaseCheck::Serve {

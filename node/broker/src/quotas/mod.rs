@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use state::{PerResource, QuotaRefusal};
+use state::{PerResource, QuotaRefusal, QuotaScope, Resource};
 use tokio::sync::watch;
+use util::env;
 use util::rate_limit::RateLimit;
 
 use self::rates::RateLimiters;
@@ -24,6 +25,8 @@ use crate::lifecycle::spawn_when_serving;
 use crate::node::LocalNode;
 
 const WARNING_INTERVAL_MS: u64 = 10_000;
+/// A tenant counts as being at a quota for so long after a refusal.
+const AT_QUOTA_MS: u64 = 60_000;
 
 /// Refusals by resource. For the publish rate, the publishes that had to wait.
 pub type RefusalCounts = PerResource<u64>;
@@ -34,6 +37,8 @@ pub struct QuotaEnforcer {
     pub(crate) subscriptions: Arc<CleanCounts>,
     /// By tenant. Users outside tenants have the empty name.
     refusals: Mutex<BTreeMap<Arc<str>, RefusalCounts>>,
+    /// When each of a tenant's own quotas last refused a request, by the boot clock.
+    last_refusals: Mutex<BTreeMap<Arc<str>, PerResource<Option<u64>>>>,
     warnings: RateLimit,
 }
 
@@ -44,6 +49,7 @@ impl QuotaEnforcer {
             rates: RateLimiters::new(node),
             subscriptions: CleanCounts::new(node),
             refusals: Mutex::default(),
+            last_refusals: Mutex::default(),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
         })
     }
@@ -63,10 +69,28 @@ impl QuotaEnforcer {
         self.refusals.lock().get(tenant.unwrap_or("")).copied().unwrap_or_default()
     }
 
+    /// The tenants that were at a quota on this node within the last minute, with those quotas.
+    pub fn tenants_at_quota(&self) -> Vec<(Arc<str>, Vec<Resource>)> {
+        let (now_ms, mut found) = (env::boot_ms(), Vec::new());
+        self.last_refusals.lock().retain(|tenant, last| {
+            let is_recent =
+                |resource: &Resource| last[*resource].is_some_and(|at_ms| now_ms < at_ms + AT_QUOTA_MS);
+            let resources: Vec<Resource> = Resource::ALL.into_iter().filter(is_recent).collect();
+            let is_at_quota = !resources.is_empty();
+            found.extend(is_at_quota.then(|| (tenant.clone(), resources)));
+            is_at_quota
+        });
+        found
+    }
+
     pub(crate) fn note_refused(&self, refusal: &QuotaRefusal, count: u64) {
         let (key, resource) = (refusal.key(), refusal.exceeded.resource);
         let tenant = key.tenant_name().unwrap_or("").into();
         self.refusals.lock().entry(tenant).or_default()[resource] += count;
+        if key.scope == QuotaScope::Tenant {
+            let now_ms = env::boot_ms();
+            self.last_refusals.lock().entry(key.name.into()).or_default()[resource] = Some(now_ms);
+        }
         if let Some(suppressed) = self.warnings.permit() {
             tracing::warn!(
                 scope = key.scope.name(),
@@ -83,6 +107,7 @@ impl QuotaEnforcer {
         let state = self.node.state();
         let settings = state.settings();
         self.refusals.lock().retain(|tenant, _| tenant.is_empty() || settings.tenant(tenant).is_some());
+        self.last_refusals.lock().retain(|tenant, _| settings.tenant(tenant).is_some());
         self.rates.invalidate(settings.has_quotas());
     }
 }

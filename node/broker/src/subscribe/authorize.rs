@@ -13,7 +13,7 @@ use super::index::is_shared;
 use super::quota::QUOTA_EXCEEDED;
 use super::sources::Refusal;
 use crate::access::trace_event;
-use crate::admission::{NO_MEMORY, Reserved};
+use crate::admission::Reserved;
 
 impl Subscriptions {
     /// The reason code of each subscription, and why the first one was refused if its code does not tell.
@@ -53,7 +53,7 @@ impl Subscriptions {
         let granted = codes.iter_mut().filter(|code| !code.is_error());
         for (code, _) in granted.zip(admitted).filter(|(_, is_admitted)| !is_admitted) {
             *code = ReasonCode::QuotaExceeded;
-            reason.get_or_insert_with(|| NO_MEMORY.to_owned());
+            reason.get_or_insert_with(|| self.admission.refusal_reason(conn, conn.client()));
         }
         reserved
     }

@@ -153,6 +153,7 @@ pub struct SubscriberIndex {
     /// The sum of [`subscription_bytes`] and [`group_bytes`].
     entry_bytes: usize,
     by_user: UserTotals,
+    by_tenant: UserTotals,
     pub crowds: Crowds,
     /// Holds [`Self::heap_bytes`] in the node's memory account.
     memory: Option<Reservation>,
@@ -190,12 +191,17 @@ impl SubscriberIndex {
         self.by_filter.heap_bytes()
             + heap::table::<(u64, Filters)>(self.by_conn.len())
             + self.by_user.heap_bytes()
+            + self.by_tenant.heap_bytes()
             + self.entry_bytes
     }
 
     /// What the user is charged for its clean subscriptions on this node.
     pub fn charged_bytes(&self, user: &str) -> usize {
         self.by_user.get(user)
+    }
+
+    pub fn tenant_charged_bytes(&self, tenant: &str) -> usize {
+        self.by_tenant.get(tenant)
     }
 
     fn account(&mut self) {
@@ -251,6 +257,9 @@ impl SubscriberIndex {
                 }
             }
             self.entry_bytes += subscription_bytes(filter);
+            if let Some(tenant) = mqtt::tenant::of_topic(filter) {
+                self.by_tenant.replace(tenant, 0, clean_subscription_cost(filter));
+            }
             if let Some(user) = user {
                 self.by_user.replace(&user, 0, clean_subscription_cost(filter));
             }
@@ -322,6 +331,9 @@ impl SubscriberIndex {
     pub fn remove(&mut self, filter: &str, conn_id: u64) -> RouteChange {
         let Some(user) = self.subscriber(conn_id, filter).map(user_of) else { return RouteChange::None };
         self.entry_bytes -= subscription_bytes(filter);
+        if let Some(tenant) = mqtt::tenant::of_topic(filter) {
+            self.by_tenant.replace(tenant, clean_subscription_cost(filter), 0);
+        }
         if let Some(user) = user {
             self.by_user.replace(&user, clean_subscription_cost(filter), 0);
         }
@@ -436,7 +448,7 @@ impl SubscriberIndex {
         self.group_filters = HashMap::new();
         self.by_conn = LinearMap::default();
         self.announcements = LinearMap::default();
-        self.by_user = UserTotals::default();
+        (self.by_user, self.by_tenant) = Default::default();
         self.crowds = Crowds::default();
         (self.subscriptions, self.entry_bytes) = (0, 0);
         self.account();

@@ -18,7 +18,7 @@ use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
-use crate::admission::{NO_MEMORY, Reserved};
+use crate::admission::Reserved;
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
@@ -399,7 +399,8 @@ impl Subscriptions {
         let (reserved, admitted) = self.admission.subscriptions(conn, &filters);
         let mut admitted = admitted.into_iter();
         for skipped in batch.extract_if(.., |_| admitted.next() == Some(false)) {
-            self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &NO_MEMORY);
+            let why = self.admission.refusal_reason(conn, conn.client());
+            self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &why);
         }
         for skipped in batch.extract_if(.., |wanted| !self.quota.try_charge(conn, &wanted.filter)) {
             self.observers.audit_refusal(conn, "presubscribe", &skipped.filter, &QUOTA_EXCEEDED);

@@ -5,10 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::fields::{FIELDS_LEVEL, Fields, take_fields};
+use super::fields::{Extensible, FIELDS_LEVEL, FieldError, Fields, take_fields};
 use super::pack::PackError;
 use super::v1;
-use crate::{Command, FEATURE_LEVEL, release};
+use crate::{Change, Command, FEATURE_LEVEL, release};
 
 /// Releases up to 0.2 take it for an unknown kind, and stop.
 const WITH_FIELDS: u8 = 127;
@@ -31,6 +31,26 @@ pub(super) struct Row {
 }
 
 impl Command {
+    /// Commands that carry quotas have the optional fields of that snapshot item, instead of their own.
+    fn full_row(&self) -> Row {
+        fn with(row: &Row, item: &impl Extensible) -> Row {
+            Row { name: row.name, level: row.level.max(item.fields_level()), fields: item.fields() }
+        }
+        match self {
+            Self::Settings(Change::SetTenant { config, .. }) => with(&self.row(), config),
+            Self::Settings(Change::SetUserQuotas { quotas, .. }) => with(&self.row(), quotas),
+            _ => self.row(),
+        }
+    }
+
+    fn set_any_field(&mut self, number: u32, value: &[u8]) -> Result<(), FieldError> {
+        match self {
+            Self::Settings(Change::SetTenant { config, .. }) => config.set_field(number, value),
+            Self::Settings(Change::SetUserQuotas { quotas, .. }) => quotas.set_field(number, value),
+            _ => self.set_field(number, value),
+        }
+    }
+
     /// Encodes it for a cluster at [`FEATURE_LEVEL`]. Without optional fields, the bytes are the same at every level.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_for(FEATURE_LEVEL).expect("this build understands its own commands")
@@ -41,9 +61,9 @@ impl Command {
     /// # Errors
     /// Its kind or one of its fields belongs to a later release.
     pub fn encode_for(&self, level: u32) -> Result<Vec<u8>, Unsupported> {
-        let Row { name, level: needed, fields } = self.row();
+        let Row { name, level: needed, fields } = self.full_row();
         let needed = match self {
-            Self::Authorized { command, .. } => needed.max(command.row().level),
+            Self::Authorized { command, .. } => needed.max(command.full_row().level),
             _ => needed,
         };
         // A new cluster has no level yet, but none of its members is older than the first release.
@@ -82,7 +102,7 @@ impl Command {
         let unknown = PackError::UnknownCommand(kind.into());
         match Self::take_body(bytes)? {
             Some(mut command) if has_fields => {
-                take_fields("a command", bytes, |number, value| command.set_field(number, value))?;
+                take_fields("a command", bytes, |number, value| command.set_any_field(number, value))?;
                 Ok(command)
             }
             Some(command) => Ok(command),

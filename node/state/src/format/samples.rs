@@ -22,11 +22,16 @@ pub(super) fn samples_since_0_3() -> Samples {
     let publish = Publish { user: Some("ann".into()), ..Publish::new(message()) };
     let key = ApiCredential::Key { name: "ci".into(), revision };
     let authorized = |credential, command| Command::Authorized { credential, command: Box::new(command) };
+    let memory = |bytes| Quotas { memory_bytes: Some(bytes), ..Quotas::default() };
+    let config = TenantConfig { quotas: memory(2), user_quotas: memory(1) };
+    let tenant = || "acme".parse().expect("a name");
     vec![
         ("ClaimWithCredential", Command::Claim(claim)),
         ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
         ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
+        ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
+        ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),
     ]
 }
 

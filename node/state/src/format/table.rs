@@ -191,7 +191,9 @@ fields! {
     Nodes {}
     Place {}
     PlainItem {}
-    Quotas {}
+    Quotas {
+        1 => memory_bytes since V0_3,
+    }
     RecordedId {}
     RetainedItem {
         1 => owner since V0_2,
@@ -201,7 +203,10 @@ fields! {
         2 => options since V0_2,
         3 => erasures since V0_2,
     }
-    TenantConfig {}
+    TenantConfig {
+        1 => quotas.memory_bytes since V0_3,
+        2 => user_quotas.memory_bytes since V0_3,
+    }
     TrackedSink {}
     User {}
     UserGroup {}

@@ -67,6 +67,7 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("FencedLogIn", release::V0_1_SECOND, release::V0_1_THIRD),
         ("UserPublish", release::V0_1_THIRD, release::V0_2),
         ("SetTenant", release::V0_1_THIRD, release::V0_2),
+        ("SetTenantMemory", release::V0_2, release::V0_3),
         ("ClaimWithCredential", release::V0_2, release::V0_3),
         ("AuthorizedWithoutKeys", release::V0_2, release::V0_3),
     ] {

@@ -129,13 +129,17 @@ impl State {
     }
 
     pub fn tenant_usage(&self, name: &str) -> Usage {
-        self.usage_view().usage(QuotaKey::tenant(name))
+        Usage {
+            memory_bytes: self.tenant_charged_bytes(name),
+            ..self.usage_view().usage(QuotaKey::tenant(name))
+        }
     }
 
     /// `user` is a global name. Its queued bytes and its rate are measured only while it has that quota. A user without
     /// a tenant and without quotas has no counters: its clients are walked, and their clean subscriptions are unknown.
     pub fn user_usage(&self, user: &str) -> Usage {
-        self.usage_view().usage(QuotaKey::user(user))
+        let memory_bytes = self.charged_bytes(&Owner::User(user.into())) as u64;
+        Usage { memory_bytes, ..self.usage_view().usage(QuotaKey::user(user)) }
     }
 
     /// Approximate memory of a tenant's sessions, and of its retained and delayed messages.

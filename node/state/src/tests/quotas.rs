@@ -155,7 +155,9 @@ fn a_user_outside_tenants_is_counted_from_the_moment_it_has_quotas() {
     let mut rig = rig(Quotas::default(), Quotas::default());
     rig.parked("a", "ann", "t");
     rig.admitted(2, clean("b"), "ann");
-    let usage = Usage { connections: 1, sessions: 1, subscriptions: 1, ..Usage::default() };
+    let memory_bytes = rig.state.user_usage("ann").memory_bytes;
+    assert!(memory_bytes > 0);
+    let usage = Usage { connections: 1, sessions: 1, subscriptions: 1, memory_bytes, ..Usage::default() };
     assert_eq!(rig.state.user_usage("ann"), usage);
     let set = |quotas| Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas });
     rig.run(1, set(Quotas { connections: Some(1), ..Quotas::default() }));

@@ -215,6 +215,12 @@ const KINDS: &[Kind] = &[
         "The certificate of a listener or the API has expired.",
         "how-to/tls.md#certificate-renewal",
     ),
+    shared(
+        "tenant_at_quota",
+        Warning,
+        "A tenant's quota has refused or delayed a request within the last minute.",
+        "how-to/tenants.md#quotas",
+    ),
     shared("config_refused", Warning, "The last configuration reload failed.", "how-to/configuration.md"),
 ];
 

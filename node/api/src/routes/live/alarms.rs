@@ -6,7 +6,7 @@ use std::fmt::Display;
 use broker::{BacklogStats, UNREADABLE_REMEDY};
 use server::{Member, Node};
 use session::overload::Level;
-use state::{DropReason, flow_of_queue};
+use state::{DropReason, Resource, flow_of_queue};
 use util::env;
 
 use super::alarm_catalog;
@@ -30,6 +30,8 @@ const CUT_OFF_MS: u64 = 1_500;
 const FLOW_WAITS_MS: u64 = 300_000;
 /// Flows that are reported by name.
 const FLOWS_MAX: usize = 20;
+/// Tenants that are reported by name.
+const TENANTS_MAX: usize = 100;
 /// A work queue counts as stalled once its oldest job exceeds both this age and the ack timeout.
 const QUEUE_STALLED_MS: u64 = 300_000;
 /// Work queues that are reported for each kind of alarm.
@@ -101,6 +103,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(clock(node));
     alarms.extend(certificates(node));
     alarms.extend(flows(node));
+    alarms.extend(tenants(member));
     if !node.configuration().last_read().1 {
         let name = &node.info().name;
         let text = format!("the last configuration reload on {name} failed");
@@ -108,6 +111,15 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
         alarms.push(warning("config_refused", text, help));
     }
     alarms.into_iter().map(|alarm| alarm.on(&node.info().name)).collect()
+}
+
+fn tenants(member: &Member) -> impl Iterator<Item = Alarm> {
+    member.broker.quotas.tenants_at_quota().into_iter().take(TENANTS_MAX).map(|(name, resources)| {
+        let quotas: Vec<&str> = resources.into_iter().map(Resource::name).collect();
+        let text = format!("tenant {name} is at its quota for {}", quotas.join(", "));
+        let help = format!("check its usage with `rookery tenants show {name}`, and raise the quota with `rookery tenants set`");
+        warning("tenant_at_quota", text, help).about(name)
+    })
 }
 
 fn disk(node: &Node) -> Option<Alarm> {

@@ -7,6 +7,7 @@ export const resources = [
   'retained_bytes',
   'backlog_bytes',
   'publish_rate',
+  'memory_bytes',
 ] as const;
 export type Resource = (typeof resources)[number];
 

@@ -13,6 +13,7 @@ export default {
     retained_bytes: 'Retained messages',
     backlog_bytes: 'Backlog',
     publish_rate: 'Messages per second',
+    memory_bytes: 'Memory',
   },
   usage: 'Usage',
   resource: 'Resource',

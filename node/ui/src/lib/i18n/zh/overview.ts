@@ -86,6 +86,10 @@ const texts: typeof en = {
       `${node} 上 ${subject} 的证书将在 ${Math.ceil((value ?? 0) / 86_400)} 天内过期`,
       '请替换证书文件：节点会自动加载新证书，现有连接不受影响',
     ],
+    tenant_at_quota: ({ subject }) => [
+      `租户 ${subject} 已达到配额上限`,
+      `用 \`rookery tenants show ${subject}\` 查看用量，用 \`rookery tenants set\` 调高配额`,
+    ],
     config_refused: ({ node }) => [
       `${node} 最近一次重新加载的配置有误`,
       '用 `rookery config reload` 查看错误；节点无法以此配置启动',

@@ -15,6 +15,7 @@ const texts: typeof en = {
     retained_bytes: '保留消息',
     backlog_bytes: '积压消息',
     publish_rate: '每秒消息数',
+    memory_bytes: '内存',
   },
   usage: '用量',
   resource: '资源',
