@@ -58,7 +58,7 @@ pub use report::{Outage, Outcome, Report};
 pub use seal::{Content, Sealer};
 pub use sources::{Loss, NAMES, Record, Source, SourceError, source};
 pub use target::Target;
-pub use topic_template::{TopicLevels, TopicTemplate};
+pub use topic_template::{TopicLevels, TopicTemplate, final_topic};
 
 /// The user property that counts the flows that have passed a message on. It also goes through Kafka and Redis, so that
 /// circles end there.
@@ -73,6 +73,8 @@ pub struct Item {
     pub key: Arc<str>,
     /// The topic of the message that it was made from.
     pub topic: Arc<str>,
+    /// In a flow across tenants: the tenant whose clients control the message or event.
+    pub tenant: Option<::mqtt::Tenant>,
     pub client_id: Arc<str>,
     pub qos: QoS,
     pub retain: bool,

@@ -47,19 +47,25 @@ pub struct TopicTemplate {
     is_reserved: bool,
     /// The literal text has `$tenant/`.
     names_tenant: bool,
+    /// The tenant whose whole name follows that.
+    fixed_tenant: Option<Box<str>>,
 }
 
 impl TopicTemplate {
     pub fn new(template: Template, levels: TopicLevels) -> Self {
         let empty = Row::default();
         let is_one_column = template.value(&empty).is_some();
-        let literal = template.render_with(&empty, |_| Cow::Borrowed("_"));
+        let literal = template.render_with(&empty, |_| Cow::Borrowed("\0"));
         let (is_reserved, names_tenant) = (literal.starts_with('$'), literal.contains(tenant::PREFIX));
         Self {
             template,
             levels: if is_one_column { TopicLevels::Any } else { levels },
             is_reserved,
             names_tenant,
+            fixed_tenant: literal
+                .find(tenant::PREFIX)
+                .and_then(|at| tenant::of_topic(&literal[at..]))
+                .map(Into::into),
         }
     }
 
@@ -88,9 +94,8 @@ impl TopicTemplate {
         if name.starts_with('$') && !self.is_reserved && first_level(&name) != first_level(&item.topic) {
             return refuse("a column cannot add a leading $; if it is intended, write it in the template");
         }
-        let target = topic::delayed(&name).and_then(Result::ok).map_or(&*name, |delay| delay.topic);
         let is_foreign = |target| tenant::of_topic(&item.topic) != Some(target);
-        if !self.names_tenant && tenant::of_topic(target).is_some_and(is_foreign) {
+        if !self.names_tenant && tenant::of_topic(final_topic(&name)).is_some_and(is_foreign) {
             return refuse(
                 "a column cannot select another tenant; if it is intended, write $tenant/ in the template",
             );
@@ -103,6 +108,50 @@ impl TopicTemplate {
             )),
         }
     }
+
+    /// As [`Self::render`], for a topic of this cluster. A tenant's row leaves that tenant only where the template's own
+    /// text says so. A Response Topic is local to the tenant.
+    ///
+    /// # Errors
+    /// As [`Self::render`], or a column would select a topic outside the row's tenant.
+    pub fn render_confined(&self, item: &Item) -> Result<String, String> {
+        let name = self.render(item)?;
+        let (target, destination) = (final_topic(&name), tenant::of_topic(final_topic(&name)));
+        let Some(own) = item.tenant.as_ref().filter(|own| destination != Some(own.name())) else {
+            return Ok(name);
+        };
+        // No topic has a NUL, so it marks the bytes that come from columns.
+        let masked = self.template.render_with(&item.row, |value| "\0".repeat(value.len()).into());
+        let literal = &masked[name.len() - target.len()..];
+        let is_intended = match destination {
+            Some(other) => self.fixed_tenant.as_deref() == Some(other),
+            None if self.names_tenant => false,
+            // `${tenant}/…`
+            None if literal.starts_with('\0') => {
+                first_level(target) == own.name() && literal.find('/') == Some(own.name().len())
+            }
+            None => true,
+        };
+        let is_reply =
+            |property| matches!(property, Property::ResponseTopic(topic) if target.starts_with(topic));
+        if !self.names_tenant && literal.starts_with('\0') && Properties::new(&item.properties).any(is_reply)
+        {
+            Ok(own.mount(&name))
+        } else if is_intended {
+            Ok(name)
+        } else {
+            Err(format!(
+                "topic {}: a column cannot lead out of the tenant {own}; if it is intended, begin the template with \
+                 fixed text",
+                quoted(&name)
+            ))
+        }
+    }
+}
+
+/// The topic on which a message is published in the end, if it is delayed.
+pub fn final_topic(name: &str) -> &str {
+    topic::delayed(name).and_then(Result::ok).map_or(name, |delay| delay.topic)
 }
 
 /// Whether the levels in `value` are ones that the message already has.
@@ -170,6 +219,37 @@ mod tests {
                 Err(cause) => {
                     assert!(rendered.as_ref().is_err_and(|why| why.contains(cause)), "{rendered:?}")
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_template_can_lead_out_of_a_tenant() {
+        let mut properties = Vec::new();
+        encode::property(&mut properties, Property::ResponseTopic("reply/7")).expect("short");
+        for (template, value, expected) in [
+            ("${v}", "reply/7", Some("$tenant/a/reply/7")),
+            ("${v}/done", "reply/7", Some("$tenant/a/reply/7/done")),
+            ("$delayed/9/${v}", "reply/7", Some("$delayed/9/$tenant/a/reply/7")),
+            ("${v}", "plant/valve", None),
+            ("${v}", "a/valve", None),
+            ("${v}/valve", "plant", None),
+            ("$delayed/${v}/$tenant/a/x", "9/plant", None),
+            ("$tenant/${v}/x", "b", None),
+            ("$tenant/${v}/x", "", None),
+            ("$tenant/b${v}/x", "", None),
+            ("$tenant/${v}/x", "a", Some("$tenant/a/x")),
+            ("$tenant/b/${v}", "x", Some("$tenant/b/x")),
+            ("alerts/${v}", "x", Some("alerts/x")),
+            ("${v}/alerts", "a", Some("a/alerts")),
+        ] {
+            for topic in ["$tenant/a/s", "$events/message_acked"] {
+                let (tenant, properties) = ("a".parse().ok(), properties.clone().into());
+                let row = Row(vec![("v".into(), Value::Text(value.into()))]);
+                let item = Item { topic: topic.into(), tenant, properties, row, ..Item::default() };
+                let rendered = TopicTemplate::new(Template::parse(template).expect(template), Any)
+                    .render_confined(&item);
+                assert_eq!(rendered.as_deref().ok(), expected, "{template} with {value:?}");
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use connectors::{Batching, Connector, Item, NAMES, Target};
-use mqtt::topic;
+use mqtt::{Tenant, topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use sql::{Failed, Input, Row, Source, Statement, Template};
@@ -207,6 +207,7 @@ impl Checked {
         }
         let (topic, client_id): (Arc<str>, Arc<str>) = (input.topic.into(), input.client_id.into());
         let properties: Arc<[u8]> = input.properties.into();
+        let tenant: Option<Tenant> = input.origin_tenant().and_then(|name| name.parse().ok());
         let item = |(at, row)| Item {
             id: if at == 0 { input.id.into() } else { format!("{}.{at}", input.id).into() },
             key: match &self.order_by {
@@ -214,6 +215,7 @@ impl Checked {
                 None => client_id.clone(),
             },
             topic: topic.clone(),
+            tenant: tenant.clone(),
             client_id: client_id.clone(),
             qos: input.qos,
             retain: input.retain,

@@ -1,12 +1,13 @@
 //! Rows that become messages of this cluster.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::{Batching, Item, TopicLevels, TopicTemplate};
+use connectors::{Batching, Item, TopicLevels, TopicTemplate, final_topic};
 use mqtt::{Message, Properties, Property, QoS, encode, tenant, topic};
 use session::stamps;
-use sql::Template;
+use sql::{Template, Value};
 
 use super::BadFlow;
 
@@ -89,13 +90,33 @@ impl Republish {
     }
 
     fn topic(&self, item: &Item) -> Result<String, String> {
-        let Some(template) = &self.topic else {
-            let name = format!("{}{}", self.prefix, item.topic);
-            topic::valid_new_name(&name, usize::MAX)
-                .map_err(|error| format!("cannot publish to {name:?}: {error}"))?;
-            return Ok(name);
+        let name = match &self.topic {
+            Some(template) => template.render_confined(item)?,
+            None => format!("{}{}", self.prefix, item.topic),
         };
-        template.render(item)
+        topic::valid_new_name(&name, usize::MAX)
+            .map_err(|error| format!("cannot publish to {name:?}: {error}"))?;
+        Ok(name)
+    }
+
+    /// The topic of a row, and the row to publish there. A global name cannot be a topic level, so a row that addresses a
+    /// user or client of its own tenant gets local names.
+    fn address<'a>(&self, item: &'a Item) -> Result<(String, Cow<'a, Item>), String> {
+        let with_local_names = || {
+            let (own, mut local) = (item.tenant.as_ref()?, item.clone());
+            for (_, value) in &mut local.row.0 {
+                if let Value::Text(text) = value
+                    && let Some(name) = own.local_name(text)
+                {
+                    *text = name.into();
+                }
+            }
+            let topic = self.topic(&local).ok()?;
+            (tenant::of_topic(final_topic(&topic)) == Some(own.name())).then_some((topic, Cow::Owned(local)))
+        };
+        self.topic(item)
+            .map(|topic| (topic, Cow::Borrowed(item)))
+            .or_else(|why| with_local_names().ok_or(why))
     }
 
     /// The payload, and whether it is the message's own.
@@ -108,17 +129,17 @@ impl Republish {
     }
 
     pub(crate) fn preview(&self, item: &Item) -> String {
-        match self.topic(item) {
-            Ok(topic) => format!("{topic} {}", String::from_utf8_lossy(&self.payload(item).0)),
+        match self.address(item) {
+            Ok((topic, item)) => format!("{topic} {}", String::from_utf8_lossy(&self.payload(&item).0)),
             Err(why) => format!("refused: {why}"),
         }
     }
 
     pub(crate) fn message(&self, client_id: &str, item: &Item) -> Result<Arc<Message>, String> {
-        let topic = self.topic(item)?;
-        let (payload, is_unchanged) = self.payload(item);
+        let (topic, item) = self.address(item)?;
+        let (payload, is_unchanged) = self.payload(&item);
         let properties = properties(&item.properties, is_unchanged);
-        let target = topic::delayed(&topic).and_then(Result::ok).map_or(&*topic, |delay| delay.topic);
+        let target = final_topic(&topic);
         let translated =
             stamps::translate(&properties, tenant::of_topic(&item.topic), tenant::of_topic(target));
         Ok(Arc::new(Message {
@@ -148,7 +169,7 @@ fn properties(of_message: &[u8], is_unchanged: bool) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use mqtt::ForwardProperties;
-    use sql::{Row, Value};
+    use sql::Row;
 
     use super::*;
 

@@ -175,6 +175,18 @@ fn tenant_of<'a>(input: &Input<'a>) -> Option<&'a str> {
     tenant::split_name(client).map(|(tenant, _)| tenant)
 }
 
+impl<'a> Input<'a> {
+    /// The field `tenant`.
+    pub fn tenant(&self) -> Option<&'a str> {
+        tenant_of(self)
+    }
+
+    /// The tenant whose clients control the content. An event of a client outside tenants may carry a tenant's message.
+    pub fn origin_tenant(&self) -> Option<&'a str> {
+        self.tenant().or_else(|| tenant::of_topic(topic_of(self)?))
+    }
+}
+
 /// The field `event` of a message.
 const MESSAGE: &str = "message.publish";
 
