@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::str::FromStr;
 
 use ::mqtt::{Properties, Property, tenant, topic};
-use sql::{Row, Template};
+use sql::{Row, Template, Value};
 
 use crate::Item;
 
@@ -49,6 +49,8 @@ pub struct TopicTemplate {
     names_tenant: bool,
     /// The tenant whose whole name follows that.
     fixed_tenant: Option<Box<str>>,
+    /// It begins with `${tenant}`, which no client controls.
+    begins_with_tenant: bool,
 }
 
 impl TopicTemplate {
@@ -57,8 +59,12 @@ impl TopicTemplate {
         let is_one_column = template.value(&empty).is_some();
         let literal = template.render_with(&empty, |_| Cow::Borrowed("\0"));
         let (is_reserved, names_tenant) = (literal.starts_with('$'), literal.contains(tenant::PREFIX));
+        let only_tenant = Row(vec![("tenant".into(), Value::Text("\0".into()))]);
+        let marked = template
+            .render_with(&only_tenant, |value| Cow::Borrowed(if value == "\0" { value } else { "_" }));
         Self {
             template,
+            begins_with_tenant: final_topic(&marked).starts_with('\0'),
             levels: if is_one_column { TopicLevels::Any } else { levels },
             is_reserved,
             names_tenant,
@@ -72,6 +78,11 @@ impl TopicTemplate {
     /// The topic, if it is the same for all rows.
     pub fn fixed(&self) -> Option<String> {
         (!self.template.has_columns()).then(|| self.template.render(&Row::default()))
+    }
+
+    /// Whether all rows go to one tenant.
+    pub fn has_fixed_tenant(&self) -> bool {
+        self.fixed_tenant.is_some()
     }
 
     /// Renders a valid topic name.
@@ -126,19 +137,14 @@ impl TopicTemplate {
         let is_intended = match destination {
             Some(other) => self.fixed_tenant.as_deref() == Some(other),
             None if self.names_tenant => false,
-            // `${tenant}/…`
-            None if literal.starts_with('\0') => {
-                first_level(target) == own.name() && literal.find('/') == Some(own.name().len())
-            }
-            None => true,
+            None => self.begins_with_tenant || !literal.starts_with('\0'),
         };
         let is_reply =
             |property| matches!(property, Property::ResponseTopic(topic) if target.starts_with(topic));
-        if !self.names_tenant && literal.starts_with('\0') && Properties::new(&item.properties).any(is_reply)
-        {
-            Ok(own.mount(&name))
-        } else if is_intended {
+        if is_intended {
             Ok(name)
+        } else if !self.names_tenant && Properties::new(&item.properties).any(is_reply) {
+            Ok(own.mount(&name))
         } else {
             Err(format!(
                 "topic {}: a column cannot lead out of the tenant {own}; if it is intended, begin the template with \
@@ -174,7 +180,6 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use ::mqtt::encode;
-    use sql::Value;
 
     use super::TopicLevels::{Any, One};
     use super::*;
@@ -241,11 +246,14 @@ mod tests {
             ("$tenant/${v}/x", "a", Some("$tenant/a/x")),
             ("$tenant/b/${v}", "x", Some("$tenant/b/x")),
             ("alerts/${v}", "x", Some("alerts/x")),
-            ("${v}/alerts", "a", Some("a/alerts")),
+            ("${v}/alerts", "a", None),
+            ("${tenant}/${v}", "x", Some("a/x")),
         ] {
             for topic in ["$tenant/a/s", "$events/message_acked"] {
                 let (tenant, properties) = ("a".parse().ok(), properties.clone().into());
-                let row = Row(vec![("v".into(), Value::Text(value.into()))]);
+                let row = Row([("v", value), ("tenant", "a")]
+                    .map(|(name, text)| (name.into(), Value::Text(text.into())))
+                    .into());
                 let item = Item { topic: topic.into(), tenant, properties, row, ..Item::default() };
                 let rendered = TopicTemplate::new(Template::parse(template).expect(template), Any)
                     .render_confined(&item);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use mqtt::Message;
+use mqtt::{Message, tenant};
 use sql::{Births, Input, Value};
 use state::BirthPosition;
 
@@ -115,6 +115,13 @@ impl Arrival {
         let publisher = &*self.message.publisher;
         (self.event.is_none() && !publisher.is_empty() && !publisher.starts_with(CLIENT_PREFIX))
             .then_some(publisher)
+    }
+
+    /// The tenant that it is charged to: that of its topic, or else of its user or client.
+    pub fn tenant(&self) -> Option<&str> {
+        let mut names = self.username.iter().chain([&self.message.publisher]);
+        tenant::of_topic(&self.message.topic)
+            .or_else(|| Some(names.find_map(|name| tenant::split_name(name))?.0))
     }
 
     /// What it takes in memory, bytes.

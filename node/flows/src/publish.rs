@@ -1,16 +1,17 @@
 //! Messages that flows publish in their own cluster: rows for a topic, and dead letters.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use connectors::{HOPS_MAX, Item, Provenance, Report};
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, FutureExt as _, join_all};
 use mqtt::{Message, QoS};
 use serde_json::json;
 
 use super::flow::Flow;
-use super::worker::Failure;
+use super::worker::{Deferred, Failure};
 use super::{Republish, Waiting};
 
 pub(crate) const TOO_MANY_HOPS: &str =
@@ -21,6 +22,8 @@ pub(crate) const TOO_MANY_HOPS: &str =
 pub enum NotPublished {
     /// The cluster cannot take it at the moment.
     Later(String),
+    /// As `Later`, but the cause is within the tenant of its topic, such as a quota.
+    TenantFull(String),
     /// The cluster will never take it.
     Never(String),
 }
@@ -46,26 +49,41 @@ fn message(client_id: &str, topic: &str, payload: Vec<u8>, properties: Vec<u8>) 
 }
 
 impl Republish {
-    /// Publishes a message for each row.
-    pub(crate) async fn deliver(&self, publish: &dyn Publish, client_id: &str, items: &[Item]) -> Report {
-        let all = items.iter().map(|item| {
-            let published = self.message(client_id, item).map(|message| publish.publish(message));
-            async move {
-                match published {
-                    Ok(published) => published.await,
-                    Err(why) => Err(NotPublished::Never(why)),
-                }
-            }
-        });
-        let mut report = Report::new(items.len());
-        for (row, result) in join_all(all).await.into_iter().enumerate() {
-            match result {
-                Ok(()) => report.deliver(row..row + 1),
-                Err(NotPublished::Never(why)) => report.reject(row, why),
-                Err(NotPublished::Later(why)) => report = report.unavailable(why, None),
+    /// Publishes a message for each row. Those for tenants that are full or `blocked` stay pending, and are deferred.
+    pub(crate) async fn deliver(
+        &self,
+        publish: &dyn Publish,
+        client_id: &str,
+        items: &[Item],
+        blocked: &BTreeSet<Arc<str>>,
+    ) -> (Report, Vec<Deferred>) {
+        let (mut report, mut deferred, mut sent) = (Report::new(items.len()), Vec::new(), Vec::new());
+        for (row, item) in items.iter().enumerate() {
+            match self.message(client_id, item) {
+                Err(why) => report.reject(row, why),
+                Ok(message) => match self.lane_of(&message).map(Arc::<str>::from) {
+                    Some(tenant) if blocked.contains(&tenant) => {
+                        deferred.push(Deferred { row, tenant, why: None })
+                    }
+                    lane => sent.push(publish.publish(message).map(move |result| (row, lane, result))),
+                },
             }
         }
-        report
+        for (row, lane, result) in join_all(sent).await {
+            match (result, lane) {
+                (Ok(()), _) => report.deliver(row..row + 1),
+                (Err(NotPublished::Never(why)), _) => report.reject(row, why),
+                (Err(NotPublished::TenantFull(why)), Some(tenant)) => {
+                    let why = Some(format!("the tenant {tenant} is at a quota or limit: {why}"));
+                    deferred.push(Deferred { row, tenant, why });
+                }
+                (Err(NotPublished::Later(why) | NotPublished::TenantFull(why)), _) => {
+                    report = report.unavailable(why, None)
+                }
+            }
+        }
+        deferred.sort_unstable_by_key(|deferred| deferred.row);
+        (report, deferred)
     }
 }
 

@@ -89,6 +89,15 @@ impl Republish {
         Ok(made)
     }
 
+    /// The tenant in whose lane a message waits. A flow that serves one tenant has nobody to keep going for.
+    pub(crate) fn lane_of<'a>(&self, message: &'a Message) -> Option<&'a str> {
+        let is_fixed = self
+            .topic
+            .as_ref()
+            .map_or(tenant::split_name(&self.prefix).is_some(), TopicTemplate::has_fixed_tenant);
+        tenant::of_topic(final_topic(&message.topic)).filter(|_| !is_fixed)
+    }
+
     fn topic(&self, item: &Item) -> Result<String, String> {
         let name = match &self.topic {
             Some(template) => template.render_confined(item)?,

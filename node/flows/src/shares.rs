@@ -1,5 +1,6 @@
 //! Attributes a flow's dead letters to their publishers, so that one of them cannot stall the flow for the others.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -14,7 +15,7 @@ const COUNTERS: usize = 32;
 const OFFENDING_CLIENTS_MAX: usize = 3;
 
 /// Finds the *offenders*: client IDs and users that have filled two thirds of the limit. A failure that is spread more
-/// evenly is the target's or the statement's.
+/// evenly is the target's or the statement's, unless it is tenants': then the largest of those is an offender.
 ///
 /// The result depends only on the sequence of letters, so nodes agree on it without replicating it.
 #[derive(Clone, Debug)]
@@ -25,19 +26,62 @@ pub struct DeadLetterShares {
     clients: HeavyHitters,
     /// Without the letters of offending clients, so that one broken device does not incriminate its fleet.
     users: HeavyHitters,
+    /// The letters of each tenant that is not an offender, and of each that is.
+    tenants: BTreeMap<Owner, u64>,
+    offending_tenants: BTreeMap<Owner, u64>,
 }
 
 impl DeadLetterShares {
     pub fn new(limit: u64) -> Self {
         let counters = HeavyHitters { threshold: limit / 3 * 2, counts: Vec::new() };
-        Self { limit, total: 0, has_overflowed: false, clients: counters.clone(), users: counters }
+        Self {
+            limit,
+            total: 0,
+            has_overflowed: false,
+            clients: counters.clone(),
+            users: counters,
+            tenants: BTreeMap::new(),
+            offending_tenants: BTreeMap::new(),
+        }
     }
 
     /// Adds the next dead letter, which takes `bytes`.
     pub fn add(&mut self, letter: &Arrival, bytes: u64) {
         self.has_overflowed |= self.total >= self.limit;
         self.total += bytes;
-        // The node can refuse only the publishes of clients.
+        let tenant = letter.tenant().map(|name| Owner::Tenant(name.into()));
+        if let Some(held) = tenant.as_ref().and_then(|tenant| self.offending_tenants.get_mut(tenant)) {
+            *held += bytes;
+            return;
+        }
+        if let Some(tenant) = tenant {
+            *self.tenants.entry(tenant).or_default() += bytes;
+        }
+        self.charge_publisher(letter, bytes);
+        while self.total >= self.limit + self.exempt_bytes(Contention::ALL) && self.blame_largest_tenant() {}
+    }
+
+    /// Returns false if tenants have too few of the letters to be the cause.
+    fn blame_largest_tenant(&mut self) -> bool {
+        let is_in = |owner: &Owner, tenant: &Owner| *owner.outermost() == *tenant;
+        let offenders: Vec<_> = self.clients.above_threshold().chain(self.users.above_threshold()).collect();
+        let counted = self.tenants.iter().map(|(tenant, held)| {
+            let exempt = offenders.iter().filter(|(owner, _)| is_in(owner, tenant)).map(|(_, bytes)| bytes);
+            (held.saturating_sub(exempt.sum()), tenant)
+        });
+        let are_many = counted.clone().map(|(bytes, _)| bytes).sum::<u64>() > self.limit / 3;
+        let Some(largest) = counted.max().filter(|_| are_many).map(|(_, tenant)| tenant.clone()) else {
+            return false;
+        };
+        for counters in [&mut self.clients, &mut self.users] {
+            counters.counts.retain(|(owner, _)| !is_in(owner, &largest));
+        }
+        self.offending_tenants.extend(self.tenants.remove_entry(&largest));
+        true
+    }
+
+    fn charge_publisher(&mut self, letter: &Arrival, bytes: u64) {
+        // The API and flows can be refused only as part of a tenant.
         let Some(client) = letter.client() else { return };
         let user = letter.username.as_deref().map(|user| Owner::User(user.into()));
         if let Some(user) = &user
@@ -62,7 +106,12 @@ impl DeadLetterShares {
     }
 
     pub fn offenders(&self) -> impl Iterator<Item = &Owner> {
-        self.clients.above_threshold().chain(self.users.above_threshold()).map(|(owner, _)| owner)
+        let publishers = self.clients.above_threshold().chain(self.users.above_threshold());
+        publishers.map(|(owner, _)| owner).chain(self.offending_tenants.keys())
+    }
+
+    pub fn offending_tenant(&self, name: Option<&str>) -> Option<&Owner> {
+        self.offending_tenants.get_key_value(&Owner::Tenant(name?.into())).map(|(tenant, _)| tenant)
     }
 
     /// The offender that a publisher is, or belongs to.
@@ -82,6 +131,7 @@ impl DeadLetterShares {
             .filter(|(_, is_contended)| *is_contended || self.has_overflowed)
             .flat_map(|(counters, _)| counters.above_threshold())
             .map(|(_, bytes)| bytes)
+            .chain(self.offending_tenants.values().filter(|_| contention.tenants || self.has_overflowed))
             .sum()
     }
 }
@@ -125,11 +175,16 @@ impl HeavyHitters {
     }
 }
 
-/// Whether a flow is known to serve several client IDs, and several owners.
+/// Whether a flow is known to serve several client IDs, several owners, and several tenants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contention {
     pub clients: bool,
     pub owners: bool,
+    pub tenants: bool,
+}
+
+impl Contention {
+    const ALL: Self = Self { clients: true, owners: true, tenants: true };
 }
 
 /// Detects [`Contention`] among the messages that a flow has queued on this node.
@@ -137,6 +192,7 @@ pub struct Contention {
 pub(crate) struct ContentionDetector {
     clients: Distinct,
     owners: Distinct,
+    tenants: Distinct,
 }
 
 impl ContentionDetector {
@@ -144,10 +200,15 @@ impl ContentionDetector {
         let (client, user) = (&*arrival.message.publisher, arrival.username.as_deref());
         self.clients.observe(Err(client));
         self.owners.observe(user.ok_or(client));
+        self.tenants.observe(arrival.tenant().ok_or(""));
     }
 
     pub fn contention(&self) -> Contention {
-        Contention { clients: self.clients.differs.load(Relaxed), owners: self.owners.differs.load(Relaxed) }
+        Contention {
+            clients: self.clients.differs.load(Relaxed),
+            owners: self.owners.differs.load(Relaxed),
+            tenants: self.tenants.differs.load(Relaxed),
+        }
     }
 }
 
@@ -182,8 +243,6 @@ mod tests {
     use super::*;
     use crate::testing::{arrival, message};
 
-    const CONTENDED: Contention = Contention { clients: true, owners: true };
-
     fn from(client: &str, user: Option<&str>) -> Arrival {
         let message = Message { publisher: client.into(), ..message("t", "p") };
         Arrival { username: user.map(Into::into), ..arrival(message) }
@@ -202,7 +261,7 @@ mod tests {
         let shares = filled(|number| from(&client(number), Some("fleet")));
         assert_eq!(shares.offenders().collect::<Vec<_>>(), [&Owner::Client("bad".into())]);
         assert_eq!(shares.offender("0", Some("fleet")), None);
-        assert!((72_000..=75_000).contains(&shares.exempt_bytes(CONTENDED)));
+        assert!((72_000..=75_000).contains(&shares.exempt_bytes(Contention::ALL)));
     }
 
     #[test]
@@ -229,7 +288,7 @@ mod tests {
             (0..700).for_each(|_| shares.add(&from(&number.to_string(), Some("ann")), 100));
         }
         assert_eq!(shares.offender("new", Some("ann")), Some(&Owner::User("ann".into())));
-        assert_eq!(shares.exempt_bytes(CONTENDED), 280_000);
+        assert_eq!(shares.exempt_bytes(Contention::ALL), 280_000);
     }
 
     #[test]
@@ -240,7 +299,29 @@ mod tests {
             filled(|_| from("", None)),
             filled(|_| Arrival { event: Some("{}".into()), ..from("c", None) }),
         ] {
-            assert_eq!((shares.offenders().count(), shares.exempt_bytes(CONTENDED)), (0, 0));
+            assert_eq!((shares.offenders().count(), shares.exempt_bytes(Contention::ALL)), (0, 0));
         }
+    }
+
+    #[test]
+    fn failing_tenants_always_leave_room_for_the_others() {
+        let of = |tenant: &str| {
+            arrival(Message { publisher: "".into(), ..message(&format!("$tenant/{tenant}/t"), "p") })
+        };
+        for failing in [1, 2, 40] {
+            let mut shares = DeadLetterShares::new(100_000);
+            shares.add(&of("calm"), 100);
+            for number in 0..3_000 {
+                shares.add(&of(&(number % failing).to_string()), 100);
+                assert!(shares.total < shares.limit + shares.exempt_bytes(Contention::ALL), "{failing}");
+            }
+            assert_eq!(shares.offending_tenant(Some("calm")), None);
+        }
+    }
+
+    #[test]
+    fn one_device_does_not_incriminate_its_tenant() {
+        let shares = filled(|_| from("$tenant/a/bad", None));
+        assert_eq!(shares.offenders().collect::<Vec<_>>(), [&Owner::Client("$tenant/a/bad".into())]);
     }
 }

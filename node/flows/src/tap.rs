@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use accounting::Owner;
-use mqtt::{Message, Publication, QoS, tenant, topic};
+use connectors::final_topic;
+use mqtt::{Message, Publication, QoS, tenant};
 use serde_json::Value as Json;
 use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
@@ -148,15 +149,15 @@ impl Tap for FlowTap {
         rejecting
     }
 
-    fn refuses(&self, topic: &str, from: &Conn) -> bool {
+    fn refuses(&self, topic: &str, from: Option<&Conn>) -> bool {
         if !self.cluster.has_full_dead_letters() {
             return false;
         }
-        let topic = topic::delayed(topic).and_then(Result::ok).map_or(topic, |delay| delay.topic);
-        let (user, mut refuses) = (from.principal().map(|who| &*who.name), false);
+        let topic = final_topic(topic);
+        let (user, mut refuses) = (from.and_then(Conn::principal).map(|who| &*who.name), false);
         self.interests.each(topic, false, |taker| {
             let Flow { name, counters, .. } = &*taker.flow;
-            if let Some(owner) = self.cluster.suspended(name, from.client(), user) {
+            if let Some(owner) = self.cluster.suspended(name, topic, from.map_or("", |conn| conn.client()), user) {
                 counters.trouble(&format!("the flow's dead letters have reached their limit: redrive or purge them. Most are from {owner}, whose publishes are refused"));
                 refuses = true;
             }

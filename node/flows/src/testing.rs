@@ -301,7 +301,7 @@ impl Cluster for ScriptedCluster {
         false
     }
 
-    fn suspended(&self, _: &str, _: &str, _: Option<&str>) -> Option<accounting::Owner> {
+    fn suspended(&self, _: &str, _: &str, _: &str, _: Option<&str>) -> Option<accounting::Owner> {
         None
     }
 

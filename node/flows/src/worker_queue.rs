@@ -102,5 +102,5 @@ pub trait Cluster: Send + Sync {
     fn has_full_dead_letters(&self) -> bool;
 
     /// The [offender](crate::DeadLetterShares) as which a client may not publish to a flow.
-    fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner>;
+    fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner>;
 }

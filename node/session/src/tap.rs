@@ -40,8 +40,8 @@ pub trait Tap: Send + Sync {
     }
 
     /// Whether a client may not publish on this topic, because its dead letters would stall a flow. Called for every
-    /// publish, wanted or not.
-    fn refuses(&self, _topic: &str, _from: &Conn) -> bool {
+    /// publish, wanted or not. `None` is the API or a flow.
+    fn refuses(&self, _topic: &str, _from: Option<&Conn>) -> bool {
         false
     }
 

@@ -51,6 +51,22 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// For a message to a tenant: whether one to another tenant may still be accepted.
+    pub fn spares_other_tenants(&self) -> bool {
+        use RefusalCause as Cause;
+        match self.cause {
+            Cause::NoLease | Cause::DiskShort | Cause::LogFull | Cause::NodeBehind => false,
+            Cause::SinkFull | Cause::DiskBudget | Cause::QueueFull => {
+                self.owner.as_ref().is_none_or(|owner| owner.tenant().is_some())
+            }
+            Cause::DeadLetters
+            | Cause::NoMemory
+            | Cause::Quota(_)
+            | Cause::RetainedLimit
+            | Cause::DelayedLimit(_) => true,
+        }
+    }
+
     /// The exceeded quota, if that is the cause.
     pub fn quota(&self) -> Option<QuotaRefusal> {
         match (self.cause, &self.owner) {

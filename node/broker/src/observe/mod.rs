@@ -73,7 +73,7 @@ impl Observers {
 
     /// See [`Tap::refuses`].
     #[inline]
-    pub(crate) fn tap_refuses(&self, topic: &str, from: &Conn) -> bool {
+    pub(crate) fn tap_refuses(&self, topic: &str, from: Option<&Conn>) -> bool {
         self.tap.get().is_some_and(|tap| tap.refuses(topic, from))
     }
 

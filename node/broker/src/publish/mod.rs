@@ -234,7 +234,7 @@ impl Publisher {
             deny(conn, ticket, Reason::new(ReasonCode::TopicNameInvalid, UNDELIVERABLE), denied());
             return 0;
         }
-        if self.observers.tap_refuses(topic, conn) {
+        if self.observers.tap_refuses(topic, Some(conn)) {
             self.refuse_and_audit(conn, ticket, topic, RefusalCause::DeadLetters);
             self.disconnect_if_birth(conn, publication);
             return 0;

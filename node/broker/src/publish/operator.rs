@@ -6,7 +6,7 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, tenant, topic};
-use state::{ApiCredential, Command, DelayedId, Outcome, Publish, RefusalCause, Unchanged};
+use state::{ApiCredential, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, Unchanged};
 use tokio::sync::oneshot;
 
 use super::Publisher;
@@ -26,11 +26,20 @@ pub struct Published {
     pub reason: ReasonCode,
     /// The message waits for its time.
     pub delayed: Option<DelayedId>,
+    /// See [`Refusal::spares_other_tenants`].
+    pub spares_other_tenants: bool,
 }
 
 impl Published {
     fn refused(reason: ReasonCode) -> Self {
-        Self { matched: false, reason, delayed: None }
+        Self { matched: false, reason, delayed: None, spares_other_tenants: false }
+    }
+
+    fn of_refusal(refusal: &Refusal) -> Self {
+        Self {
+            spares_other_tenants: refusal.spares_other_tenants(),
+            ..Self::refused(reason_code(refusal.cause))
+        }
     }
 }
 
@@ -65,6 +74,8 @@ impl Publisher {
             answer(Ok(Published::refused(ReasonCode::TopicNameInvalid)));
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
+        } else if self.observers.tap_refuses(&message.topic, None) {
+            answer(Ok(Published::of_refusal(&RefusalCause::DeadLetters.into())));
         } else {
             let of_state = self.node.state().routing().fan_out(&message.topic);
             let fan_out = of_state + self.dispatcher.fan_out(&message.topic);
@@ -94,7 +105,7 @@ impl Publisher {
         let candidate = Candidate { publication: &publication, request: None, user: None, skipped: &[] };
         let Admitted { reserved, or_refuse, has_sinks, .. } = match self.admit_to_log(candidate) {
             Ok(admitted) => admitted,
-            Err(refusal) => return answer(Ok(Published::refused(reason_code(refusal.cause)))),
+            Err(refusal) => return answer(Ok(Published::of_refusal(&refusal))),
         };
         self.record_operator_birth(&publication);
         if has_sinks {
@@ -129,10 +140,15 @@ impl Publisher {
 
     fn published(&self, outcome: &Outcome, message: &Message) -> Published {
         let queued = match outcome {
-            Outcome::Refused(refusal) => return Published::refused(reason_code(refusal.cause)),
+            Outcome::Refused(refusal) => return Published::of_refusal(refusal),
             Outcome::Unchanged(Unchanged::Revoked) => return Published::refused(ReasonCode::NotAuthorized),
             Outcome::Delayed { id } => {
-                return Published { matched: false, reason: ReasonCode::Success, delayed: *id };
+                return Published {
+                    matched: false,
+                    reason: ReasonCode::Success,
+                    delayed: *id,
+                    spares_other_tenants: false,
+                };
             }
             Outcome::Published { matched, .. } => *matched,
             _ => 0,
@@ -141,7 +157,7 @@ impl Publisher {
         // A retained message is kept for later subscribers.
         let reason =
             if matched || message.retain { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers };
-        Published { matched, reason, delayed: None }
+        Published { matched, reason, delayed: None, spares_other_tenants: false }
     }
 
     /// Removes a topic's retained message, like an empty retained publish of a client. When it returns, no

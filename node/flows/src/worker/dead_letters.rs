@@ -92,7 +92,7 @@ async fn publish(flow: &Flow, services: &Services, letter: Arc<Message>) {
             Err(NotPublished::Never(why)) => {
                 return flow.counters.trouble(&format!("a dead letter was refused: {why}"));
             }
-            Err(NotPublished::Later(why)) => {
+            Err(NotPublished::Later(why) | NotPublished::TenantFull(why)) => {
                 flow.counters.trouble(&format!("cannot publish a dead letter yet: {why}"))
             }
         }

@@ -5,6 +5,7 @@
 //! evaluate      makes rows
 //! scheduler     the error policy: batches, retries and dead letters;  parked: who is to blame for a failure
 //! linger        holds rows back until their batch is full
+//! tenant_lanes  sets aside the rows of a tenant that is full
 //! pipeline      runs all of that, and calls the target
 //! dead_letters  stores and publishes them
 //! ```
@@ -15,6 +16,7 @@ mod linger;
 mod parked;
 mod pipeline;
 mod scheduler;
+mod tenant_lanes;
 mod window;
 
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use util::rate_limit::RateLimit;
 use self::evaluate::Evaluator;
 use self::pipeline::Pipeline;
 pub(crate) use self::scheduler::Failure;
+pub(crate) use self::tenant_lanes::Deferred;
 use self::window::{Budget, Window};
 use super::backoff::Backoff;
 use super::flow::Flow;

@@ -241,7 +241,14 @@ impl<'a> Pipeline<'a> {
             let changed = self.changed.notified();
             let next = match &mut *self.state.lock() {
                 State { is_stopping: true, .. } => return,
-                State { scheduler, .. } => scheduler.next(index, env::now()),
+                State { scheduler, window, .. } => {
+                    let overdue = scheduler.take_overdue();
+                    if !overdue.is_empty() {
+                        window.settle(overdue, self.plan.checksum);
+                        self.changed.notify_waiters();
+                    }
+                    scheduler.next(index, env::now())
+                }
             };
             match next {
                 Next::Send(batch) => {
@@ -259,13 +266,20 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    async fn deliver(&self, action: &mut Option<Box<dyn Action>>, batch: &Batch) -> Report {
+    async fn deliver(&self, action: &mut Option<Box<dyn Action>>, batch: &mut Batch) -> Report {
         match &self.checked.destination {
             Destination::Outside(connector) => {
                 action.get_or_insert_with(|| connector.open(&self.plan.context)).deliver(&batch.items).await
             }
             Destination::Topic(republish) => {
-                republish.deliver(&*self.services.publish, &self.flow.client_id, &batch.items).await
+                let (publish, client_id) = (&*self.services.publish, &self.flow.client_id);
+                let (mut report, deferred) =
+                    republish.deliver(publish, client_id, &batch.items, &batch.blocked_tenants).await;
+                if let Some(why) = deferred.iter().find_map(|row| row.why.as_deref()) {
+                    self.flow.counters.trouble(why);
+                }
+                self.state.lock().scheduler.defer(batch, &mut report, deferred, env::now());
+                report
             }
         }
     }

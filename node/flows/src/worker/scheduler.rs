@@ -15,6 +15,7 @@ use util::env::Instant;
 
 use super::linger::{Hold, Linger};
 use super::parked::{Evidence, Parked};
+use super::tenant_lanes::{Deferred, TenantLanes};
 use super::window::ROW_BYTES_ESTIMATE;
 use crate::backoff::Backoff;
 
@@ -66,6 +67,8 @@ pub(crate) type Settled = (Ticket, Result<(), Failure>);
 pub(crate) struct Batch {
     pub items: Vec<Item>,
     pub tickets: Vec<Ticket>,
+    /// The tenants that earlier rows are waiting for.
+    pub blocked_tenants: BTreeSet<Arc<str>>,
     /// The lanes that have rows in it.
     lanes: Vec<usize>,
     serial: u64,
@@ -177,6 +180,8 @@ pub(crate) struct Scheduler {
     is_sticky: bool,
     linger: Linger,
     evidence: Evidence,
+    /// Only for topic targets, which have a single lane.
+    tenants: TenantLanes,
 }
 
 impl Scheduler {
@@ -188,6 +193,7 @@ impl Scheduler {
             is_sticky,
             linger: Linger::new(linger),
             evidence: Evidence::default(),
+            tenants: TenantLanes::default(),
         }
     }
 
@@ -221,6 +227,7 @@ impl Scheduler {
         if let Some(until) = lane.paused_until.filter(|until| *until > now) {
             return Next::Wait(Some(until));
         }
+        self.tenants.take_due(now).into_iter().rev().for_each(|row| lane.ready.push_front(row));
         let first = lane.front().map(|(_, ticket)| ticket.hold);
         let donors = self.donors(index, now);
         let ready: usize = donors.iter().chain([&index]).map(|lane| self.lanes[*lane].ready.len()).sum();
@@ -242,12 +249,24 @@ impl Scheduler {
                 lanes.extend(donors.into_iter().filter(|donor| self.lanes[*donor].fill(&mut batch)));
                 (batch.rows, None)
             }
-            Err(due) => return Next::Wait(due.into_iter().chain(lingers_until).min()),
+            Err(due) => {
+                return Next::Wait(
+                    due.into_iter().chain(lingers_until).chain(self.tenants.next_retry()).min(),
+                );
+            }
         };
         lanes.iter().for_each(|lane| self.lanes[*lane].is_busy = true);
         self.evidence.last_started += 1;
         let (items, tickets) = rows.into_iter().unzip();
-        Next::Send(Batch { items, tickets, lanes, serial: self.evidence.last_started, began: now, retry })
+        Next::Send(Batch {
+            items,
+            tickets,
+            blocked_tenants: self.tenants.blocked(),
+            lanes,
+            serial: self.evidence.last_started,
+            began: now,
+            retry,
+        })
     }
 
     /// The other lanes whose rows may join a batch of this one, the one with the oldest row first.
@@ -262,11 +281,31 @@ impl Scheduler {
         donors.into_iter().map(|(_, other)| other).collect()
     }
 
+    /// Moves rows from a batch and its report to the lanes of their tenants. `deferred` is sorted by row.
+    pub fn defer(&mut self, batch: &mut Batch, report: &mut Report, deferred: Vec<Deferred>, now: Instant) {
+        let mut take = |row: usize| {
+            report.outcomes.remove(row);
+            (batch.items.remove(row), batch.tickets.remove(row))
+        };
+        let taken: Vec<Row> = deferred.iter().rev().map(|deferred| take(deferred.row)).collect();
+        for (deferred, row) in deferred.into_iter().zip(taken.into_iter().rev()) {
+            self.tenants.push(deferred, row, now);
+        }
+    }
+
+    /// Gives up the deferred rows that keep other tenants' messages out of the window.
+    pub fn take_overdue(&mut self) -> Vec<Settled> {
+        if !self.evidence.is_hurried {
+            return Vec::new();
+        }
+        self.tenants.take_overdue().map(|((item, ticket), why)| dead((item, failed(ticket, why)))).collect()
+    }
+
     /// Takes the result of a batch, and returns the rows that it settles.
     pub fn report(&mut self, mut batch: Batch, mut report: Report, now: Instant) -> Vec<Settled> {
         let (lanes, rows) = (std::mem::take(&mut batch.lanes), batch.items.len());
         report.outcomes.resize(batch.items.len(), Outcome::Pending);
-        if report.outcomes.iter().all(|outcome| *outcome == Outcome::Pending) {
+        if rows > 0 && report.outcomes.iter().all(|outcome| *outcome == Outcome::Pending) {
             // Otherwise a connector that reports nothing would be called in a busy loop.
             report.outage.get_or_insert_default();
         }
@@ -281,7 +320,7 @@ impl Scheduler {
             None => Retried { settled: self.settle_new_rows(batch, outcomes, now), ..Retried::default() },
             Some(place) => self.settle_retry(batch, place, outcomes.pop().unwrap_or_default(), now),
         };
-        let is_progress = !settled.is_empty();
+        let is_progress = !settled.is_empty() || rows == 0;
         if has_failed || settled.len() < rows {
             // Neither retries nor the rows that can show whether the target works may linger.
             self.linger.flush();

@@ -185,6 +185,9 @@ impl Publish for Publisher {
                     "the topic is not $delayed/SECONDS/TOPIC with a delay within limits.max_delay_s"
                         .to_owned(),
                 )),
+                Ok(Published { reason, spares_other_tenants: true, .. }) => {
+                    Err(NotPublished::TenantFull(reason.to_string()))
+                }
                 Ok(Published { reason, .. }) if reason.is_error() => {
                     Err(NotPublished::Later(reason.to_string()))
                 }

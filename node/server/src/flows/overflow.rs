@@ -64,10 +64,11 @@ impl DeadLetterOverflow {
     }
 
     /// The offender as which a publisher is refused.
-    pub fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner> {
+    pub fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner> {
         let (offender, has_overflowed) =
             self.tallies.lock().get(flow).and_then(|Tally { shares, .. }| {
-                Some((shares.offender(client, user)?.clone(), shares.has_overflowed()))
+                let tenant = || shares.offending_tenant(mqtt::tenant::of_topic(topic));
+                Some((shares.offender(client, user).or_else(tenant)?.clone(), shares.has_overflowed()))
             })?;
         // An offender that has the flow to itself is buffered, but must leave room for the next publisher.
         // Only the replicated queue needs that: a node's buffer makes room by dropping its oldest.
@@ -100,8 +101,12 @@ impl DeadLetterOverflow {
             return Ok(0);
         }
         loop {
-            let Contention { clients, owners } = tally.contention;
-            let contention = Contention { clients: clients || local.clients, owners: owners || local.owners };
+            let Contention { clients, owners, tenants } = tally.contention;
+            let contention = Contention {
+                clients: clients || local.clients,
+                owners: owners || local.owners,
+                tenants: tenants || local.tenants,
+            };
             let exempt = tally.shares.exempt_bytes(contention);
             if exempt > 0
                 || tally.shares.offenders().next().is_none()
@@ -128,6 +133,7 @@ impl DeadLetterOverflow {
             // A client that has gone may have been one of the offender's.
             let is_known = user.is_some() || self.broker.state().sessions().client_id(client).is_some();
             tally.contention.owners |= is_known && tally.shares.offender(client, user.as_deref()).is_none();
+            tally.contention.tenants |= tally.shares.offending_tenant(arrival.tenant()).is_none();
             tally.next_queued += 1;
         }
         Ok(true)

@@ -301,7 +301,7 @@ impl Cluster for Queues {
         self.0.overflow.is_active()
     }
 
-    fn suspended(&self, flow: &str, client: &str, user: Option<&str>) -> Option<Owner> {
-        self.0.overflow.suspended(flow, client, user)
+    fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner> {
+        self.0.overflow.suspended(flow, topic, client, user)
     }
 }
