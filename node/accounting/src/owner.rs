@@ -47,10 +47,9 @@ impl Owner {
             | Self::Client(name)
             | Self::ApiKey(name)
             | Self::Stream(name)
-            | Self::Queue(name) => {
-                name.strip_prefix(TENANT_PREFIX)?.split_once('/').map(|(tenant, _)| tenant)
-            }
-            Self::Tenant(_) | Self::Flow(_) | Self::Joint(_) | Self::Node => None,
+            | Self::Queue(name)
+            | Self::Flow(name) => name.strip_prefix(TENANT_PREFIX)?.split_once('/').map(|(tenant, _)| tenant),
+            Self::Tenant(_) | Self::Joint(_) | Self::Node => None,
         }
     }
 

@@ -321,7 +321,11 @@ fn describe(details: &FlowDetails) -> String {
         if status.dead_letters > 0 {
             rows.push((
                 "dead",
-                format!("{} messages: rookery queue dead ls flow:{name}", status.dead_letters),
+                format!(
+                    "{} messages: rookery queue dead ls {}",
+                    status.dead_letters,
+                    state::flow_queue(name)
+                ),
             ));
         }
     }

@@ -11,6 +11,7 @@ use sql::{Failed, Input, Row, Source, Statement, Template};
 
 use super::Republish;
 use super::inflow::Inlet;
+use super::tenancy::{external_name, mount, split_name};
 
 /// The scheme of targets in this cluster: `topic:alerts/${id}`.
 const TOPIC: &str = "topic:";
@@ -137,6 +138,8 @@ pub enum Destination {
 
 /// A flow that was checked.
 pub struct Checked {
+    /// The tenant that it belongs to. Its statement and rows then have local names.
+    pub(crate) tenant: Option<Tenant>,
     pub statement: Statement,
     pub destination: Destination,
     /// `None`: by client id.
@@ -156,13 +159,13 @@ impl Checked {
     /// The filters of its queue in the cluster; none unless its messages wait there.
     pub fn cluster_filters(&self, definition: &Definition) -> Vec<Box<str>> {
         let waits_there = definition.from.is_none() && self.guarantee(definition) == Guarantee::Cluster;
-        if waits_there { filters(&self.statement) } else { Vec::new() }
+        if waits_there { filters(&self.statement, self.tenant.as_ref()) } else { Vec::new() }
     }
 
     /// The filters of the retained messages that the flow sends when it is added.
     pub fn mirrored_filters(&self, definition: &Definition) -> Vec<Box<str>> {
         let mirrors = definition.from.is_none() && self.connector().is_some_and(Connector::mirrors_retained);
-        if mirrors { filters(&self.statement) } else { Vec::new() }
+        if mirrors { filters(&self.statement, self.tenant.as_ref()) } else { Vec::new() }
     }
 
     pub(crate) fn connector(&self) -> Option<&dyn Connector> {
@@ -207,7 +210,8 @@ impl Checked {
         }
         let (topic, client_id): (Arc<str>, Arc<str>) = (input.topic.into(), input.client_id.into());
         let properties: Arc<[u8]> = input.properties.into();
-        let tenant: Option<Tenant> = input.origin_tenant().and_then(|name| name.parse().ok());
+        let tenant: Option<Tenant> =
+            input.origin_tenant().filter(|_| self.tenant.is_none()).and_then(|name| name.parse().ok());
         let item = |(at, row)| Item {
             id: if at == 0 { input.id.into() } else { format!("{}.{at}", input.id).into() },
             key: match &self.order_by {
@@ -245,10 +249,10 @@ impl Checked {
     }
 }
 
-/// The topic filters in FROM.
-pub(crate) fn filters(statement: &Statement) -> Vec<Box<str>> {
+/// The topic filters in FROM, mounted in `tenant`.
+pub(crate) fn filters(statement: &Statement, tenant: Option<&Tenant>) -> Vec<Box<str>> {
     let filters = statement.sources().iter().filter_map(|source| match source {
-        Source::Messages(filter) => Some(filter.clone()),
+        Source::Messages(filter) => Some(mount(tenant, filter).into()),
         Source::Event(_) => None,
     });
     filters.collect()
@@ -272,12 +276,18 @@ impl Definition {
         serde_json::to_string(self).expect("all keys are text")
     }
 
+    /// Whether it reads from or writes to another system.
+    pub fn is_external(&self) -> bool {
+        self.from.is_some() || !self.to.starts_with(TOPIC)
+    }
+
     /// Checks everything that can be known without connecting to the target.
     ///
     /// # Errors
     /// Names the first part that is wrong, and what to do.
     pub fn check(&self, name: &str) -> Result<Checked, BadFlow> {
-        check_name(name)?;
+        let ((tenant, local), name) = (split_name(name), &*external_name(name));
+        check_name(local)?;
         let statement = Statement::parse(&self.sql).map_err(|error| BadFlow {
             field: "sql".to_owned(),
             what: error.to_string(),
@@ -298,7 +308,9 @@ impl Definition {
         let destination = match self.to.strip_prefix(TOPIC) {
             Some(topic) => {
                 let is_foreign = self.from.is_some();
-                Destination::Topic(Republish::take(topic, &self.with, is_foreign, &template)?)
+                Destination::Topic(
+                    Republish::take(topic, &self.with, is_foreign, &template)?.within(tenant.clone()),
+                )
             }
             None => {
                 let target = Target { url: self.to.clone(), options: self.with.clone() };
@@ -311,19 +323,24 @@ impl Definition {
             }
         };
         let order_by = self.order_by.as_ref().map(|text| template("order_by", text)).transpose()?;
-        let dead_letters = self.dead_letters.clone().unwrap_or_else(|| format!("$flows/{name}/dead"));
+        let dead_letters = self.dead_letters.clone().unwrap_or_else(|| format!("$flows/{local}/dead"));
         topic::valid_new_name(&dead_letters, usize::MAX)
             .map_err(|error| BadFlow::new("dead_letters", error.to_string()))?;
         let parts = self.with.values().chain([&self.to]).chain(&self.order_by);
         let templates =
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
-        Ok(Checked { statement, destination, order_by, dead_letters, templates })
+        let dead_letters = mount(tenant.as_ref(), &dead_letters);
+        Ok(Checked { tenant, statement, destination, order_by, dead_letters, templates })
     }
 
     /// What the flow reads in another system; `None`: its messages are those of this cluster.
     pub(crate) fn inlet(&self, statement: &Statement) -> Option<Inlet> {
         let target = Target { url: self.from.clone()?, options: self.from_with.clone() };
-        Some(Inlet { target, names: filters(statement), decodes_sparkplug: statement.decodes_sparkplug() })
+        Some(Inlet {
+            target,
+            names: filters(statement, None),
+            decodes_sparkplug: statement.decodes_sparkplug(),
+        })
     }
 
     fn check_inlet(&self, name: &str, statement: &Statement) -> Result<(), BadFlow> {

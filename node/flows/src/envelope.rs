@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use mqtt::sparkplug::Topic;
-use mqtt::{Message, Properties, Property, encode};
+use mqtt::{Message, Properties, Property, Tenant, encode};
 use state::BirthPosition;
 
 use super::arrival::Delivered;
@@ -85,6 +85,15 @@ pub fn open_stored(client_id: &str, id: Id, at_ms: u64, message: Arc<Message>, o
     }
     let birth_position = Some(BirthPosition::Offset(offset));
     Waiting::unfiltered(id, Arc::new(Arrival { birth_position, ..Arrival::new(at_ms, message) }))
+}
+
+/// A dead letter with a tenant's local names in its envelope. Its topic is mounted, like that of any other.
+pub fn localized(letter: &Message, tenant: &Tenant) -> Option<Arc<Message>> {
+    let waiting = unseal(letter)?;
+    let arrival = Arc::new(crate::tenancy::localize(tenant, &waiting.arrival));
+    let mut local = seal(&letter.publisher, &Waiting { arrival, ..waiting }, reason(letter));
+    Arc::make_mut(&mut local).topic = tenant.mount(&local.topic).into();
+    Some(local)
 }
 
 /// Why a flow has made this message a dead letter.

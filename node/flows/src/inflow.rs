@@ -17,6 +17,7 @@ use util::env::{self, Instant};
 use super::backoff::Backoff;
 use super::flow::Flow;
 use super::sparkplug::RemoteBirths;
+use super::tenancy::external_name;
 use super::{Amount, Arrival, BirthStore, Id, Waiting, WorkerQueue};
 
 /// A checkpoint costs a commit, and only matters if the other system loses the flow's position.
@@ -49,7 +50,7 @@ pub(crate) struct Inlet {
 impl Inlet {
     pub fn open(&self, context: &Arc<Context>) -> Result<Box<dyn Source>, BadTarget> {
         let births = if self.reads_births() { birth_filters(&self.names) } else { Vec::new() };
-        source(&self.target, &[&self.names[..], &births[..]].concat(), &context.flow, context)
+        source(&self.target, &[&self.names[..], &births[..]].concat(), &external_name(&context.flow), context)
     }
 
     fn is_mqtt(&self) -> bool {

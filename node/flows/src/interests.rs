@@ -8,13 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use mqtt::Tenant;
 use mqtt::topic::{AnyOf, Index, is_reserved};
 use parking_lot::Mutex;
 use session::tap::{delivery_event_name, event};
 use session::{DeliveryInterest, DeliveryStage};
 use sql::{Source, Statement};
 
+use super::CLIENT_PREFIX;
 use super::flow::Taker;
+use super::tenancy::mount;
 
 const EVENTS: &str = "$events/";
 
@@ -49,7 +52,8 @@ struct Wanted {
     messages: Index<Takers>,
     /// The filters of `messages`: most publishes match none.
     filters: AnyOf,
-    events: HashMap<&'static str, Takers>,
+    /// By name, and then by [`namespace`].
+    events: HashMap<&'static str, HashMap<Box<str>, Takers>>,
     /// How many sources are below `$presence`.
     presence: usize,
     /// How many of the flows use what only the connection knows.
@@ -68,6 +72,11 @@ fn asks_origin(statement: &Statement) -> bool {
     statement.local_field().is_some() || statement.columns().is_none()
 }
 
+/// The tenant of a flow; empty for one that sees the events of all.
+fn namespace(taker: &Taker) -> &str {
+    taker.plan.tenant.as_ref().map_or("", Tenant::name)
+}
+
 impl Wanted {
     fn change(&mut self, Change { old, new }: &Change) {
         if let Some(old) = old {
@@ -82,11 +91,16 @@ impl Wanted {
         let Some(statement) = taker.plan.statement() else { return };
         for source in statement.sources() {
             let takers = match source {
-                Source::Messages(filter) => self.messages.get_mut_or_insert(filter, || {
-                    self.filters.insert(filter);
-                    Vec::new()
-                }),
-                Source::Event(name) => self.events.entry(*name).or_default(),
+                Source::Messages(filter) => {
+                    let filter = &mount(taker.plan.tenant.as_ref(), filter);
+                    self.messages.get_mut_or_insert(filter, || {
+                        self.filters.insert(filter);
+                        Vec::new()
+                    })
+                }
+                Source::Event(name) => {
+                    self.events.entry(*name).or_default().entry(namespace(taker).into()).or_default()
+                }
             };
             takers.push(taker.clone());
             self.presence += usize::from(is_presence(source));
@@ -106,13 +120,18 @@ impl Wanted {
         for source in statement.sources() {
             match source {
                 Source::Messages(filter) => {
+                    let filter = &mount(taker.plan.tenant.as_ref(), filter);
                     if self.messages.get_mut(filter).is_some_and(leave) {
                         self.messages.remove(filter);
                         self.filters.remove(filter);
                     }
                 }
                 Source::Event(name) => {
-                    if self.events.get_mut(name).is_some_and(leave) {
+                    let Some(by_tenant) = self.events.get_mut(name) else { continue };
+                    if by_tenant.get_mut(namespace(taker)).is_some_and(leave) {
+                        by_tenant.remove(namespace(taker));
+                    }
+                    if by_tenant.is_empty() {
                         self.events.remove(name);
                     }
                 }
@@ -188,9 +207,11 @@ impl Interests {
 
     /// Whether this is the client id of a flow that reads delivery events.
     pub fn reads_deliveries(&self, client_id: &str) -> bool {
+        let Some(flow) = client_id.strip_prefix(CLIENT_PREFIX) else { return false };
+        let tenant = mqtt::tenant::split_name(flow).map_or("", |(tenant, _)| tenant);
         let wanted = self.current.load();
         let names = [event::MESSAGE_DELIVERED, event::MESSAGE_ACKED, event::MESSAGE_QUEUED];
-        let mut readers = names.iter().filter_map(|name| wanted.events.get(name)).flatten();
+        let mut readers = names.iter().filter_map(|name| wanted.events.get(name)?.get(tenant)).flatten();
         readers.any(|taker| *taker.flow.client_id == *client_id)
     }
 
@@ -209,11 +230,18 @@ impl Interests {
         self.current.load().in_cluster > 0
     }
 
+    /// Calls `f` with each flow that takes this event of a client in `tenant`.
+    pub fn each_for_event(&self, name: &str, tenant: Option<&str>, f: impl FnMut(&Arc<Taker>)) {
+        let wanted = self.current.load();
+        let takers = [""].into_iter().chain(tenant).filter_map(|tenant| wanted.events.get(name)?.get(tenant));
+        takers.flatten().for_each(f);
+    }
+
     /// Calls `f` with each flow that takes messages on this topic, or events of this name; perhaps twice with the same.
     pub fn each(&self, topic: &str, is_event: bool, mut f: impl FnMut(&Arc<Taker>)) {
         let wanted = self.current.load();
         if is_event {
-            wanted.events.get(topic).into_iter().flatten().for_each(f);
+            wanted.events.get(topic).into_iter().flat_map(HashMap::values).flatten().for_each(f);
         } else {
             wanted.messages.matches(topic, |takers| takers.iter().for_each(&mut f));
         }

@@ -26,6 +26,7 @@ mod shares;
 mod sparkplug;
 mod status;
 mod tap;
+mod tenancy;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -45,4 +46,5 @@ pub use schemas::SchemaRegistry;
 pub use shares::{Contention, DeadLetterShares};
 pub use sparkplug::BirthStore;
 pub use status::FlowStatus;
+pub use tenancy::split_name;
 pub use worker_queue::{Amount, Cluster, Routing, WorkerQueue};

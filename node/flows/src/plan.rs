@@ -1,17 +1,22 @@
 //! What a node makes of a definition.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use connectors::{Content, Context, Provenance, Reach, Sealer, Secrets};
+use mqtt::Tenant;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use sql::{Statement, Value};
 
 use super::definition::filters;
 use super::inflow::Inlet;
-use super::{Arrival, BirthStore, CLIENT_PREFIX, Checked, Definition, Guarantee, Routing, SchemaRegistry};
+use super::tenancy::{localize, split_name};
+use super::{
+    Arrival, BirthStore, CLIENT_PREFIX, Checked, Definition, Guarantee, Routing, SchemaRegistry, Waiting,
+};
 
 /// What all flows of a node have in common.
 #[derive(Debug, Default)]
@@ -30,6 +35,8 @@ pub(crate) struct Surroundings {
 pub(crate) struct Plan {
     /// `None`: this node does not know, or the messages come from another system.
     pub guarantee: Option<Guarantee>,
+    /// The tenant that the flow belongs to.
+    pub tenant: Option<Tenant>,
     pub inlet: Option<Inlet>,
     pub context: Arc<Context>,
     /// Of the text of the statement, and of its schemas.
@@ -101,6 +108,7 @@ impl Plan {
                 let statement = core.and_then(|core| Statement::parse(&core.sql).ok());
                 Self {
                     guarantee,
+                    tenant: split_name(name).0,
                     inlet: None,
                     context,
                     checksum: 0,
@@ -115,9 +123,11 @@ impl Plan {
     pub fn new(definition: &Definition, checked: Checked, context: Arc<Context>) -> Self {
         let inlet = definition.inlet(&checked.statement);
         let guarantee = inlet.is_none().then(|| checked.guarantee(definition));
+        let tenant = checked.tenant.clone();
         let work = if definition.paused { Work::Pause(checked) } else { Work::Send(checked) };
         Self {
             guarantee,
+            tenant,
             inlet,
             context,
             checksum: crc32c::crc32c(definition.sql.as_bytes()),
@@ -143,16 +153,23 @@ impl Plan {
         }
     }
 
-    /// What is known about the path of a message. `fields`: see [`Arrival::fields`].
+    /// A message or event as the flow sees it.
+    pub fn view<'a>(&self, arrival: &'a Arrival) -> Cow<'a, Arrival> {
+        let tenant = self.tenant.as_ref().filter(|_| self.inlet.is_none());
+        tenant.map_or(Cow::Borrowed(arrival), |tenant| Cow::Owned(localize(tenant, arrival)))
+    }
+
+    /// What is known about the path of a message. `arrival` is its [view](Self::view), and `fields` are those of that.
     ///
     /// Clients cannot connect under the ID of a flow, and sources verify what they read. All other properties are a
     /// client's, whether they came with a publish, a will or a request to the API.
-    pub fn provenance(&self, arrival: &Arrival, fields: Option<&Value>) -> Provenance {
+    pub fn provenance(&self, waiting: &Waiting, arrival: &Arrival, fields: Option<&Value>) -> Provenance {
         let message = &*arrival.message;
         if self.inlet.is_some() {
             return Provenance::trusted(&message.properties, 0);
         }
-        if message.publisher.starts_with(CLIENT_PREFIX) {
+        // The view hides flows outside the tenant, and its clients may have any local ID.
+        if waiting.arrival.message.publisher.starts_with(CLIENT_PREFIX) {
             return Provenance::trusted(&message.properties, 1);
         }
         // A delivery event has the payload and properties of its message, and the topic in a field.
@@ -189,8 +206,11 @@ impl Plan {
     /// `None`: this node does not know which messages the flow takes, so the cluster goes on as before.
     pub fn routing(&self) -> Option<Routing> {
         let statement = self.statement().filter(|_| self.guarantee.is_some() || self.inlet.is_some())?;
-        let filters =
-            if self.guarantee == Some(Guarantee::Cluster) { filters(statement) } else { Vec::new() };
+        let filters = if self.guarantee == Some(Guarantee::Cluster) {
+            filters(statement, self.tenant.as_ref())
+        } else {
+            Vec::new()
+        };
         let of_source =
             self.inlet.as_ref().and_then(|inlet| inlet.open(&self.context).ok()?.sole_connection());
         Some(Routing { filters, affinity: of_source.or_else(|| self.checked()?.sole_connection()) })

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::flow::Flow;
 use super::worker::{Deferred, Failure};
-use super::{Republish, Waiting};
+use super::{Arrival, Id, Republish, split_name};
 
 pub(crate) const TOO_MANY_HOPS: &str =
     "hop limit reached: this message has passed through 8 flows, which may form a loop";
@@ -92,15 +92,15 @@ impl Republish {
 pub(crate) fn dead_letter(
     flow: &Flow,
     topic: &str,
-    waiting: &Waiting,
+    id: Id,
+    arrival: &Arrival,
     provenance: &Provenance,
     Failure { row, why, .. }: &Failure,
     with_payload: bool,
 ) -> Result<Arc<Message>, &'static str> {
-    let Waiting { id, arrival, .. } = waiting;
     let original = &*arrival.message;
     let mut letter = json!({
-        "flow": flow.name,
+        "flow": split_name(&flow.name).1,
         "reason": why,
         "id": id.to_string(),
         "clientid": original.publisher,
@@ -138,6 +138,6 @@ pub(crate) fn letter_of_loss(
     why: &str,
     dropped: u64,
 ) -> Arc<Message> {
-    let letter = json!({ "flow": flow, "reason": why, "dropped": dropped });
+    let letter = json!({ "flow": split_name(flow).1, "reason": why, "dropped": dropped });
     Arc::new(message(client_id, topic, letter.to_string().into_bytes(), Vec::new()))
 }

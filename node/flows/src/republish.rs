@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use connectors::{Batching, Item, TopicLevels, TopicTemplate, final_topic};
-use mqtt::{Message, Properties, Property, QoS, encode, tenant, topic};
+use mqtt::{Message, Properties, Property, QoS, Tenant, encode, tenant, topic};
 use session::stamps;
 use sql::{Template, Value};
 
@@ -16,6 +16,8 @@ pub struct Republish {
     /// `None`: the topic of the message, after `prefix`.
     topic: Option<TopicTemplate>,
     prefix: String,
+    /// The tenant that the flow belongs to. Topics are local to it.
+    tenant: Option<Tenant>,
     /// `None`: the row as JSON, or the payload as it came if nothing else was selected.
     payload: Option<Template>,
     /// `None`: that of the message.
@@ -43,7 +45,8 @@ impl Republish {
             if topic.is_some() { (Some(QoS::AtLeastOnce), Some(false)) } else { (None, None) };
         // Messages are published without waiting for each other, so one lane is enough.
         let batching = Batching::new(256, 1);
-        let mut made = Self { topic, prefix: String::new(), payload: None, qos, retain, batching };
+        let mut made =
+            Self { topic, prefix: String::new(), tenant: None, payload: None, qos, retain, batching };
         for (name, text) in options {
             let field = format!("with.{name}");
             match (name.as_str(), text.as_str()) {
@@ -89,23 +92,24 @@ impl Republish {
         Ok(made)
     }
 
+    pub(crate) fn within(self, tenant: Option<Tenant>) -> Self {
+        Self { tenant, ..self }
+    }
+
     /// The tenant in whose lane a message waits. A flow that serves one tenant has nobody to keep going for.
     pub(crate) fn lane_of<'a>(&self, message: &'a Message) -> Option<&'a str> {
         let is_fixed = self
             .topic
             .as_ref()
             .map_or(tenant::split_name(&self.prefix).is_some(), TopicTemplate::has_fixed_tenant);
-        tenant::of_topic(final_topic(&message.topic)).filter(|_| !is_fixed)
+        tenant::of_topic(final_topic(&message.topic)).filter(|_| !is_fixed && self.tenant.is_none())
     }
 
     fn topic(&self, item: &Item) -> Result<String, String> {
-        let name = match &self.topic {
+        valid(match &self.topic {
             Some(template) => template.render_confined(item)?,
             None => format!("{}{}", self.prefix, item.topic),
-        };
-        topic::valid_new_name(&name, usize::MAX)
-            .map_err(|error| format!("cannot publish to {name:?}: {error}"))?;
-        Ok(name)
+        })
     }
 
     /// The topic of a row, and the row to publish there. A global name cannot be a topic level, so a row that addresses a
@@ -148,9 +152,13 @@ impl Republish {
         let (topic, item) = self.address(item)?;
         let (payload, is_unchanged) = self.payload(&item);
         let properties = properties(&item.properties, is_unchanged);
-        let target = final_topic(&topic);
-        let translated =
-            stamps::translate(&properties, tenant::of_topic(&item.topic), tenant::of_topic(target));
+        let (topic, translated) = if let Some(own) = &self.tenant {
+            (valid(own.mount(&topic))?, None)
+        } else {
+            let target = tenant::of_topic(final_topic(&topic));
+            let translated = stamps::translate(&properties, tenant::of_topic(&item.topic), target);
+            (topic, translated)
+        };
         Ok(Arc::new(Message {
             topic: topic.into(),
             payload: payload.into(),
@@ -161,6 +169,12 @@ impl Republish {
             publisher: client_id.into(),
         }))
     }
+}
+
+fn valid(name: String) -> Result<String, String> {
+    topic::valid_new_name(&name, usize::MAX)
+        .map_err(|error| format!("cannot publish to {name:?}: {error}"))?;
+    Ok(name)
 }
 
 /// The properties of a message that a flow publishes. `of_message`: those of the message that it was made from. What is

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use accounting::Owner;
 use connectors::final_topic;
-use mqtt::{Message, Publication, QoS, tenant};
+use mqtt::{Message, Publication, QoS, Tenant, tenant};
 use serde_json::Value as Json;
 use session::tap::{DeliveryEvents, Tap};
 use session::{Conn, DeliveryInterest};
@@ -96,11 +96,20 @@ impl FlowTap {
             birth_position,
         };
         if !self.intake.push(Offer::Arrival(arrival, handled.clone()), || owner(from, &message)) {
-            self.interests.each(&message.topic, is_event, |taker| {
+            let count = |taker: &Arc<Taker>| {
                 if !handled.contains(&taker.flow.cluster_queue) {
                     taker.flow.counters.dropped(1, TOO_BUSY);
                 }
-            });
+            };
+            if is_event {
+                self.interests.each_for_event(
+                    &message.topic,
+                    from.and_then(Conn::tenant).map(Tenant::name),
+                    count,
+                );
+            } else {
+                self.interests.each(&message.topic, false, count);
+            }
         }
     }
 }
@@ -138,7 +147,9 @@ impl Tap for FlowTap {
             births: Births::Unknown,
         };
         self.interests.each(topic, false, |taker| {
-            let Some(statement) = taker.plan.statement() else { return };
+            let Some(statement) = taker.plan.statement().filter(|_| taker.plan.tenant.is_none()) else {
+                return;
+            };
             if left > 0 && taker.waits_in_cluster() && statement.has_portable_filter() {
                 left -= 1;
                 if statement.try_matches(&input) == Some(Ok(false)) {
@@ -202,7 +213,8 @@ impl Tap for FlowTap {
         let message = events.message.clone();
         let deliveries = Deliveries { events, at_ms: env::wall_ms(), address: self.address_of(to) };
         if !self.intake.push(Offer::Deliveries(deliveries), || owner(to, &message)) {
-            self.events_lost(name, count, TOO_BUSY);
+            let tenant = tenant::of_topic(&message.topic);
+            self.interests.each_for_event(name, tenant, |taker| taker.flow.counters.dropped(count, TOO_BUSY));
         }
     }
 
@@ -255,7 +267,7 @@ impl Sorter {
         let (fields, arrival) = (arrival.fields(), Arc::new(arrival));
         let name = |index| Id { node: origin.node, epoch: origin.epoch, index };
         let mut id = name(*next).to_string();
-        interests.each(&arrival.message.topic, fields.is_some(), |taker| {
+        let offer = |taker: &Arc<Taker>| {
             let Taker { flow, plan, offered, deferred } = &**taker;
             if *arrival.message.publisher == *flow.client_id
                 || handled.contains(&flow.cluster_queue)
@@ -265,8 +277,10 @@ impl Sorter {
             }
             let Some(statement) = plan.statement() else { return };
             flow.counters.received(1);
-            let index = if statement.decodes_sparkplug() && !statement.has_portable_filter() {
-                // Only the worker looks up births.
+            let index = if plan.tenant.is_some()
+                || (statement.decodes_sparkplug() && !statement.has_portable_filter())
+            {
+                // Only the worker looks up births, and a tenant's statements get no time on this thread.
                 *next | Id::UNFILTERED
             } else if deferred.load(Ordering::Relaxed) > 0 {
                 deferred.fetch_sub(1, Ordering::Relaxed);
@@ -291,6 +305,12 @@ impl Sorter {
             flow.queue.push(Waiting::local(name(index), arrival.clone()));
             *next += 1;
             id = name(*next).to_string();
-        });
+        };
+        if fields.is_some() {
+            let tenant = arrival.input("", "", fields.as_ref()).tenant();
+            interests.each_for_event(&arrival.message.topic, tenant, offer);
+        } else {
+            interests.each(&arrival.message.topic, false, offer);
+        }
     }
 }

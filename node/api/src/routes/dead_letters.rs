@@ -41,7 +41,7 @@ pub async fn list(
     // A short page does not imply the end.
     let end = find(&member, &name)?.dead.ranges().last().map_or(0, |ids| ids.end);
     let next = letters.last().map(|last| last.id + 1).filter(|next| *next < end);
-    let dead_letters = letters.iter().map(info).collect();
+    let dead_letters = letters.into_iter().map(|letter| info(&seen_in(&view, letter))).collect();
     Ok(view.json(DeadLetterPage { dead_letters, next: next.map(|next| next.to_string()) }))
 }
 
@@ -53,7 +53,7 @@ pub async fn show(
     let name = view.name(name);
     let member = member_of(&node)?;
     let letter = member.broker.work_queues.dead_letter(&name, id).await;
-    let letter = letter.map_err(|error| explain(&member, &name, Some(id), error))?;
+    let letter = seen_in(&view, letter.map_err(|error| explain(&member, &name, Some(id), error))?);
     let message = &letter.message;
     let properties = match letter.failure.reason {
         FailureReason::Flow => properties_shown(&flows::envelope::unambiguous_properties(message)),
@@ -66,6 +66,15 @@ pub async fn show(
         properties,
         payload_base64: STANDARD.encode(&message.payload),
     }))
+}
+
+/// The envelope of a flow's dead letter has global names.
+fn seen_in(view: &View, letter: broker::DeadLetter) -> broker::DeadLetter {
+    let tenant = view.tenant().filter(|_| letter.failure.reason == FailureReason::Flow);
+    match tenant.and_then(|tenant| flows::envelope::localized(&letter.message, tenant)) {
+        Some(message) => broker::DeadLetter { message, ..letter },
+        None => letter,
+    }
 }
 
 fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {

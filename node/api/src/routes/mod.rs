@@ -410,30 +410,40 @@ fn queues() -> Vec<Route> {
 /// Statements and targets are private.
 fn flows() -> Vec<Route> {
     vec![
-        get(VIEWER, "/api/v1/flows", flows::list).named("listFlows", "List flows and their counters"),
+        get(VIEWER, "/api/v1/flows", flows::list)
+            .for_tenants()
+            .named("listFlows", "List flows and their counters"),
         get(OPERATOR, "/api/v1/flows/{name}", flows::show)
+            .for_tenants()
             .named("getFlow", "Get a flow and its status on each node")
             .fails(&[Conflict]),
         put(ADMIN, "/api/v1/flows/{name}", flows::set)
+            .for_tenants()
             .named("setFlow", "Add or replace a flow")
             .fails(&[NotFound, Conflict, Timeout]),
         delete(ADMIN, "/api/v1/flows/{name}", flows::remove)
+            .for_tenants()
             .named("removeFlow", "Remove a flow and its buffered messages")
             .fails(&[Timeout]),
         post(ADMIN, "/api/v1/flows/{name}/pause", flows::pause)
+            .for_tenants()
             .named("pauseFlow", "Pause a flow; its messages are buffered")
             .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/flows/{name}/resume", flows::resume)
+            .for_tenants()
             .named("resumeFlow", "Resume a paused flow")
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/flows/{name}", flows::samples::test)
+            .for_tenants()
             .named("testFlow", "Dry-run a flow on sample messages")
             .fails(&[NotFound, Conflict])
             .max_body(MAX_PUBLISH_BYTES),
         get(OPERATOR, "/api/v1/flows.toml", flows::file::export)
+            .for_tenants()
             .named("exportFlows", "Export all flows as TOML")
             .fails(&[Conflict]),
         put(ADMIN, "/api/v1/flows.toml", flows::file::import)
+            .for_tenants()
             .named("importFlows", "Import flows from TOML")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_FLOWS_BYTES),

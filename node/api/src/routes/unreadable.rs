@@ -84,7 +84,7 @@ async fn run(node: &Node, request: &DiscardRequest) -> Result<UnreadableMessages
     let consumers = env::blocking(move || surveyed.consumers_of(&records)).await;
     let listed = consumers.iter().take(LISTED_MAX).map(|(consumer, messages)| {
         let (kind, name) = kind_and_name(consumer);
-        AffectedConsumer { kind: kind.to_owned(), name: name.to_owned(), messages: *messages }
+        AffectedConsumer { kind: kind.to_owned(), name: name.into_owned(), messages: *messages }
     });
     let report = UnreadableMessages {
         discarded: false,

@@ -1,7 +1,9 @@
 //! Bounds what a tenant's key may create, so that it cannot use up a limit of the cluster. Other callers may exceed this.
 
 use server::Member;
-use state::limits::{BANS_MAX, GROUPS_MAX, MEMBERSHIPS_MAX, STREAMS_MAX, USERS_MAX, WORK_QUEUES_MAX};
+use state::limits::{
+    BANS_MAX, FLOWS_MAX, GROUPS_MAX, MEMBERSHIPS_MAX, STREAMS_MAX, USERS_MAX, WORK_QUEUES_MAX,
+};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::contents::{Inventory, Kind};
@@ -22,6 +24,7 @@ pub enum Allowance {
     Streams,
     Queues,
     Bans,
+    Flows,
 }
 
 impl Allowance {
@@ -34,6 +37,7 @@ impl Allowance {
             Self::Streams => (Some(Kind::Stream), STREAMS_MAX / 20),
             Self::Queues => (Some(Kind::Queue), WORK_QUEUES_MAX / 20),
             Self::Bans => (Some(Kind::Ban), BANS_MAX / 100),
+            Self::Flows => (Some(Kind::Flow), FLOWS_MAX / 1_000),
         }
     }
 

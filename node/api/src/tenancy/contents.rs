@@ -15,6 +15,7 @@ const SCAN_BATCH: usize = 1_024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     ApiKey,
+    Flow,
     Client,
     User,
     UserQuotas,
@@ -29,8 +30,9 @@ pub enum Kind {
 
 impl Kind {
     /// In the order of deletion: first what could create more, last what restricts clients.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::ApiKey,
+        Self::Flow,
         Self::Client,
         Self::User,
         Self::UserQuotas,
@@ -47,6 +49,7 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Self::ApiKey => "API key",
+            Self::Flow => "flow",
             Self::Client => "session",
             Self::User => "user",
             Self::UserQuotas => "user quota",
@@ -88,7 +91,7 @@ impl Inventory {
         .await
     }
 
-    /// The keys of up to `limit` items. `after` applies to users, groups and bans, which are in the order of their
+    /// The keys of up to `limit` items. `after` applies to users, groups, bans and flows, which are in the order of their
     /// listings.
     pub async fn keys(&self, kind: Kind, after: Option<String>, limit: usize) -> Vec<String> {
         let this = self.clone();
@@ -103,7 +106,7 @@ impl Inventory {
         .await
     }
 
-    /// A page of users, groups or bans, and its cursor. `find` looks up an item by its key.
+    /// A page of users, groups, bans or flows, and its cursor. `find` looks up an item by its key.
     pub async fn page<T>(
         &self,
         kind: Kind,
@@ -156,13 +159,19 @@ impl Inventory {
                 let mut own = keys.iter().filter(|(_, key)| key.tenant.as_ref() == Some(&self.tenant));
                 own.all(|(name, _)| visit(name));
             }
+            Kind::Flow => {
+                let flows = broker.state().settings().flows(after.as_deref(), usize::MAX);
+                flows.iter().all(|(name, _)| !self.owns(name) || visit(name));
+            }
             Kind::Stream => {
                 let streams = broker.state().streams().clone();
                 streams.iter().all(|(name, _)| !self.owns(name) || visit(name));
             }
             Kind::Queue => {
                 let queues = broker.state().work_queues().clone();
-                queues.iter().all(|(name, _)| !self.owns(name) || visit(name));
+                queues
+                    .iter()
+                    .all(|(name, _)| !self.owns(name) || state::flow_of_queue(name).is_some() || visit(name));
             }
             Kind::Rule => {
                 let rules = broker.state().settings().rules().0.clone();

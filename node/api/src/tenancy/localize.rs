@@ -1,10 +1,12 @@
 //! Rewrites the global names in responses to a tenant's local ones. Cursors are opaque and stay global.
 
+use flows::FlowStatus;
 use mqtt::tenant::Tenant;
 
 use crate::clients::{ClientEventInfo, ClientInfo, ClientPage, Kicked, QueuePage, QueuedInfo};
 use crate::delayed::{DelayedInfo, DelayedMessage, DelayedPage};
 use crate::error::ApiError;
+use crate::flows::{FlowDetails, FlowInfo, FlowOnNode, FlowPage, FlowsImported};
 use crate::messages::{RetainedInfo, RetainedItem, RetainedMessage, RetainedPage};
 use crate::presence::{UserClient, UserPresence};
 use crate::presubscriptions::{GroupInfo, GroupPage, MemberPage, Subscribed, SubscribedFilter};
@@ -22,6 +24,12 @@ pub trait Localize {
 }
 
 impl<T: Localize> Localize for Vec<T> {
+    fn localize(&mut self, tenant: &Tenant) {
+        self.iter_mut().for_each(|item| item.localize(tenant));
+    }
+}
+
+impl<T: Localize> Localize for Option<T> {
     fn localize(&mut self, tenant: &Tenant) {
         self.iter_mut().for_each(|item| item.localize(tenant));
     }
@@ -64,8 +72,10 @@ fn topic(field: &mut impl Strings, tenant: &Tenant) {
 }
 
 /// Prose that quotes names and topics.
-fn text(field: &mut String, tenant: &Tenant) {
-    *field = field.replace(&tenant.qualify(""), "");
+fn text(field: &mut impl Strings, tenant: &Tenant) {
+    for text in field.strings() {
+        *text = text.replace(&tenant.qualify(""), "");
+    }
 }
 
 fn nested(field: &mut impl Localize, tenant: &Tenant) {
@@ -117,6 +127,13 @@ localize! {
     MemberPage { members: name }
     BanPage { bans: nested }
     BanInfo { value: name }
+
+    FlowPage { flows: nested }
+    FlowInfo { name: name }
+    FlowDetails { name: name, status: nested, nodes: nested }
+    FlowOnNode { status: nested }
+    FlowStatus { last_error: text }
+    FlowsImported { set: name, removed: name }
 
     StreamList { streams: nested }
     StreamInfo { name: name, filters: topic }

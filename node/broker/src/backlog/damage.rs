@@ -1,5 +1,6 @@
 //! Keeps the store recovering from I/O errors, and names the consumers of the records that this node cannot read.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,13 +24,13 @@ pub const UNREADABLE_REMEDY: &str = "start any members that are down, or put the
                                      copy, run `rookery cluster discard-unreadable`";
 
 /// What operators call this kind of consumer, and its name.
-pub fn kind_and_name(consumer: &ConsumerId) -> (&'static str, &str) {
+pub fn kind_and_name(consumer: &ConsumerId) -> (&'static str, Cow<'_, str>) {
     match consumer {
-        ConsumerId::Session(client) => ("session", client),
-        ConsumerId::Group(filter) => ("shared subscription", filter),
-        ConsumerId::Stream(name) => ("stream", name),
+        ConsumerId::Session(client) => ("session", Cow::Borrowed(client)),
+        ConsumerId::Group(filter) => ("shared subscription", Cow::Borrowed(filter)),
+        ConsumerId::Stream(name) => ("stream", Cow::Borrowed(name)),
         ConsumerId::WorkQueue(name) => {
-            flow_of_queue(name).map_or(("work queue", name), |flow| ("flow", flow))
+            flow_of_queue(name).map_or(("work queue", Cow::Borrowed(name)), |flow| ("flow", flow))
         }
     }
 }

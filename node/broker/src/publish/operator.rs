@@ -6,7 +6,9 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, tenant, topic};
-use state::{ApiCredential, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, Unchanged};
+use state::{
+    ApiCredential, CONSUMER_PREFIX, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, Unchanged,
+};
 use tokio::sync::oneshot;
 
 use super::Publisher;
@@ -45,12 +47,19 @@ impl Published {
 
 /// Whose turn at the log a message takes: its flow's, or its API key's within the tenant of its topic.
 fn owner_of(message: &Message, credential: Option<&ApiCredential>) -> Owner {
+    if let Some(flow) = message.publisher.strip_prefix(CONSUMER_PREFIX) {
+        return Owner::Flow(flow.into());
+    }
     let key = if let Some(ApiCredential::Key { name, .. }) = credential { &**name } else { "" };
     match tenant::of_topic(final_topic(&message.topic)) {
-        _ if !message.publisher.is_empty() => Owner::of_publisher(None, &message.publisher),
         Some(tenant) => Owner::ApiKey([tenant::PREFIX, tenant, "/", key].concat().into()),
         None => Owner::ApiKey(key.into()),
     }
+}
+
+/// False for an operator's flow, which would stall if it were refused in a tenant's place.
+fn acts_for_tenant(message: &Message) -> bool {
+    message.publisher.strip_prefix(CONSUMER_PREFIX).is_none_or(|flow| flow.starts_with(tenant::PREFIX))
 }
 
 impl Publisher {
@@ -74,7 +83,7 @@ impl Publisher {
             answer(Ok(Published::refused(ReasonCode::TopicNameInvalid)));
         } else if let Err(why) = self.delayed.check(&message.topic) {
             answer(Ok(Published::refused(why.code())));
-        } else if self.observers.tap_refuses(&message.topic, None) {
+        } else if acts_for_tenant(&message) && self.observers.tap_refuses(&message.topic, None) {
             answer(Ok(Published::of_refusal(&RefusalCause::DeadLetters.into())));
         } else {
             let of_state = self.node.state().routing().fan_out(&message.topic);

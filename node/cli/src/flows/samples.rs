@@ -39,7 +39,7 @@ impl Tested {
             && guarantee.is_none()
             && order_by.is_none()
             && dead_letters.is_none();
-        let is_name = check_name(&flow).is_ok();
+        let is_name = check_name(flows::split_name(&flow).1).is_ok();
         Ok(Self(match (is_name, is_plain) {
             (true, true) => FlowTestRequest { flow: Some(flow), ..FlowTestRequest::default() },
             (false, true) => FlowTestRequest { sql: Some(flow), ..FlowTestRequest::default() },

@@ -30,6 +30,7 @@ const CLIENTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &mut Checked)) -> Arc<Plan> {
     let mut checked = Checked {
+        tenant: None,
         statement: Statement::parse(r#"SELECT payload AS n, clientid FROM "t""#).expect("correct"),
         destination: Destination::Outside(Box::new(ScriptedConnector(target.clone()))),
         order_by: None,

@@ -30,10 +30,19 @@ pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic:
     store(flow, services, plan, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for Failed { waiting, failures, .. } in failed {
-        let provenance = plan.provenance(&waiting.arrival, waiting.arrival.fields().as_ref());
+        let arrival = plan.view(&waiting.arrival);
+        let provenance = plan.provenance(waiting, &arrival, arrival.fields().as_ref());
         for (at, failure) in failures.iter().enumerate() {
             flow.counters.failed(&failure.why);
-            match dead_letter(flow, topic, waiting, &provenance, failure, at < LETTERS_WITH_PAYLOAD) {
+            match dead_letter(
+                flow,
+                topic,
+                waiting.id,
+                &arrival,
+                &provenance,
+                failure,
+                at < LETTERS_WITH_PAYLOAD,
+            ) {
                 Ok(letter) => {
                     bytes += letter.size_bytes();
                     letters.push(letter);

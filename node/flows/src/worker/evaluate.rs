@@ -106,7 +106,7 @@ fn has_exhausted_seal(plan: &Plan, checked: &Checked, provenance: &Provenance) -
 }
 
 fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) -> Option<Evaluated> {
-    let (statement, arrival) = (&checked.statement, &waiting.arrival);
+    let (statement, arrival) = (&checked.statement, &*plan.view(&waiting.arrival));
     let (id, fields) = (waiting.id.to_string(), arrival.fields());
     let candidates = plan.births.as_deref().map(|store| Candidates::find(store, &plan.context.flow, waiting));
     let births = candidates.as_ref().map(Candidates::births).unwrap_or_default();
@@ -132,7 +132,7 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
         Err(failed) => return Some(Evaluated::Failed(failed.to_string())),
     };
     if checked.can_loop() {
-        let provenance = plan.provenance(arrival, fields.as_ref());
+        let provenance = plan.provenance(waiting, arrival, fields.as_ref());
         if provenance.hops >= HOPS_MAX {
             return Some(Evaluated::Failed(TOO_MANY_HOPS.to_owned()));
         }

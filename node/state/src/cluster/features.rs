@@ -252,6 +252,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A tenant owns flows and ACL rules, and its removal leaves nothing behind.
+    #[inline]
+    pub fn has_tenant_registry(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

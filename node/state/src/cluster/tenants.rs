@@ -26,7 +26,7 @@ impl Settings {
 }
 
 impl Cluster {
-    /// Whether a stream or work queue with this name would belong to a tenant that is not declared.
+    /// Whether a stream, work queue or flow with this name would belong to a tenant that is not declared.
     pub(crate) fn lacks_tenant_of(&self, sink: &str) -> bool {
         self.has_tenants()
             && tenant::split_name(sink).is_some_and(|(name, _)| self.settings.tenant(name).is_none())

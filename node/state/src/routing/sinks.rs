@@ -44,7 +44,8 @@ impl Sink {
     /// A flow takes neither its own messages nor those that its condition rejects.
     pub(crate) fn takes(&self, publisher: &str, skipped: &[Arc<str>]) -> bool {
         self.flow_queue().is_none_or(|name| {
-            flow_of_queue(name) != publisher.strip_prefix(CONSUMER_PREFIX) && !skipped.contains(name)
+            flow_of_queue(name).as_deref() != publisher.strip_prefix(CONSUMER_PREFIX)
+                && !skipped.contains(name)
         })
     }
 }

@@ -3,9 +3,10 @@
 //! It has the backlog of a flow with the guarantee `cluster`, and for any flow its dead letters, what was redriven or
 //! handed over by a node, and the checkpoint of its source. It is created on demand, and removed with the flow.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use mqtt::Message;
+use mqtt::{Message, tenant};
 use serde::{Deserialize, Serialize};
 
 use super::queue::WorkQueue;
@@ -15,14 +16,22 @@ use crate::{Cluster, FeedId, Size};
 /// No name that an operator can declare has a colon.
 const PREFIX: &str = "flow:";
 
-/// The name of a flow's queue.
+/// The tenant's prefix, which may be empty, and the local name.
+fn split_namespace(name: &str) -> (&str, &str) {
+    name.split_at(tenant::split_name(name).map_or(0, |(_, local)| name.len() - local.len()))
+}
+
+/// The name of a flow's queue, which belongs to the flow's tenant.
 pub fn flow_queue(flow: &str) -> Arc<str> {
-    format!("{PREFIX}{flow}").into()
+    let (namespace, local) = split_namespace(flow);
+    [namespace, PREFIX, local].concat().into()
 }
 
 /// The flow that a queue belongs to; `None`: it is an ordinary work queue.
-pub fn flow_of_queue(queue: &str) -> Option<&str> {
-    queue.strip_prefix(PREFIX)
+pub fn flow_of_queue(queue: &str) -> Option<Cow<'_, str>> {
+    let (namespace, local) = split_namespace(queue);
+    let flow = local.strip_prefix(PREFIX)?;
+    Some(if namespace.is_empty() { flow.into() } else { [namespace, flow].concat().into() })
 }
 
 /// What only the queue of a flow has.

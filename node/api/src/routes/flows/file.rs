@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use flows::{Definition, FlowStatus};
+use flows::{Definition, FlowStatus, check_name, split_name};
 use futures::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use state::{Change, Flow};
 use util::env;
 
 use super::counters::Counters;
-use super::{Changed, checked, in_force, read, schemas, source_backlog, store};
+use super::{Changed, checked, in_force, read, schemas, source_backlog, store, tenant};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
@@ -25,6 +25,8 @@ use crate::members::member_of;
 use crate::reply::Text;
 use crate::request::{Query, Reply, TextBody, run_to_completion};
 use crate::routes::settings::change;
+use crate::tenancy::View;
+use crate::tenancy::allowance::Allowance;
 
 const HEAD: &str = "# Rookery flows. `rookery flow import` reads this file.\n";
 /// Changes under way at the same time.
@@ -34,12 +36,21 @@ const ERRORS: usize = 10;
 
 type All = BTreeMap<Arc<str>, Flow>;
 
-fn all(node: &Node) -> Result<All, ApiError> {
-    Ok(member_of(node)?.broker.state().settings().flows(None, usize::MAX).into_iter().collect())
+/// The flows that the caller manages.
+fn all(node: &Node, caller: &Caller, view: &View) -> Result<All, ApiError> {
+    let flows = member_of(node)?.broker.state().settings().flows(None, usize::MAX).into_iter();
+    Ok(flows
+        .filter(|(name, _)| view.has_name(name) && tenant::authorize_stored(node, caller, name).is_ok())
+        .collect())
 }
 
-pub async fn export(State(node): State<Arc<Node>>) -> Result<Text, ApiError> {
-    let flows = all(&node)?;
+pub async fn export(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    view: View,
+) -> Result<Text, ApiError> {
+    let local = |(name, flow): (Arc<str>, Flow)| Some((view.local_name(&name)?.into(), flow));
+    let flows: All = all(&node, &caller, &view)?.into_iter().filter_map(local).collect();
     let text = env::blocking(move || written(&flows)).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
@@ -62,7 +73,7 @@ fn written(flows: &All) -> Result<String, ApiError> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Importing {
-    /// Also remove flows that are not in the file.
+    /// Also remove flows that are not in the file. A tenant's are removed only by a request within that tenant.
     #[serde(default)]
     prune: bool,
     /// Report the changes without applying them.
@@ -74,6 +85,7 @@ pub struct Importing {
 pub async fn import(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    view: View,
     Query(Importing { prune, dry_run }): Query<Importing>,
     TextBody(text): TextBody,
 ) -> Reply<FlowsImported> {
@@ -84,9 +96,23 @@ pub async fn import(
                 "the file has no flows; refusing to remove every flow in the cluster",
             ));
         }
-        let before = all(&node)?;
+        let wanted: BTreeMap<_, _> = wanted.into_iter().map(|(name, flow)| (view.name(name), flow)).collect();
+        let (member, before) = (member_of(&node)?, all(&node, &caller, &view)?);
+        for (name, (definition, text)) in &wanted {
+            let check = || {
+                check_name(split_name(name).1)?;
+                tenant::authorize(&caller, definition)?;
+                tenant::authorize_stored(&node, &caller, name)?;
+                tenant::check(&member, &caller, name, text)
+            };
+            check().map_err(|error| of_flow(name, &error))?;
+        }
+        let added = wanted.keys().filter(|name| !before.contains_key(name.as_str())).count();
+        let _permit = Allowance::Flows.reserve(&member, &caller, added).await?;
         let is_same = |name: &str, text: &str| before.get(name).is_some_and(|flow| *flow.text == *text);
-        let gone = before.keys().filter(|name| prune && !wanted.contains_key(&***name));
+        // The operator's file does not list what tenants have added themselves.
+        let may_prune = |name: &str| prune && split_name(name).0.as_ref() == view.tenant();
+        let gone = before.keys().filter(|name| may_prune(name) && !wanted.contains_key(&***name));
         let removed: Vec<String> = gone.map(ToString::to_string).collect();
         let count = wanted.len();
         let changed: Vec<_> = wanted.into_iter().filter(|(name, (_, text))| !is_same(name, text)).collect();
@@ -108,7 +134,7 @@ pub async fn import(
             reevaluated: total(&node, &rewritten, |status| status.waiting).await?,
         };
         if dry_run {
-            return Ok(imported);
+            return Ok(view.show(imported));
         }
         let (node, caller) = (&node, &caller);
         let new = changed.iter().map(|(name, (definition, _))| Changed {
@@ -134,7 +160,7 @@ pub async fn import(
             result?;
         }
         in_force(node, &new).await?;
-        Ok(imported)
+        Ok(view.show(imported))
     })
     .await
 }

@@ -5,12 +5,13 @@ pub mod file;
 pub mod samples;
 pub mod schemas;
 mod source_backlog;
+mod tenant;
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
-use flows::{Definition, FlowStatus, check_name};
+use flows::{Definition, FlowStatus};
 use futures::future::join;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -19,7 +20,7 @@ use server::Node;
 use server::flows::wait_until_routed;
 use sql::Statement;
 use state::limits::FLOW_BYTES_MAX;
-use state::{Change, Flow};
+use state::{Change, Flow, Settings};
 
 use super::settings::change_shown;
 use crate::ErrorKind;
@@ -28,18 +29,31 @@ use crate::error::ApiError;
 use crate::flows::{FlowDetails, FlowInfo, FlowPage};
 use crate::inquiry::{Question, ask};
 use crate::members::member_of;
-use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::request::{Body, Paging, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::tenancy::allowance::Allowance;
+use crate::tenancy::contents::{Inventory, Kind};
+use crate::tenancy::{Name, View};
 use counters::Counters;
 
 /// Statements, targets and errors are private: this has none of them.
 pub async fn list(
     State(node): State<Arc<Node>>,
+    view: View,
     Query(Paging { cursor, limit }): Query<Paging>,
 ) -> Reply<FlowPage> {
     let limit = page_limit(limit);
     let member = member_of(&node)?;
-    let page = member.broker.state().settings().flows(cursor.as_deref(), limit);
-    let next = next_cursor(&page, limit);
+    let (page, next) = match view.tenant() {
+        Some(tenant) => {
+            let find = |settings: &Settings, name: &str| Some((name.into(), settings.flow(name)?.clone()));
+            Inventory::new(&member, tenant).page(Kind::Flow, cursor, limit, find).await
+        }
+        None => {
+            let page = member.broker.state().settings().flows(cursor.as_deref(), limit);
+            let next = next_cursor(&page, limit);
+            (page, next)
+        }
+    };
     let names = page.iter().map(|(name, _)| name.to_string()).collect();
     let Counters { nodes, unanswered } = Counters::of(&node, &member, names).await;
     let flows = page.into_iter().enumerate().map(|(at, (name, Flow { text, .. }))| {
@@ -48,7 +62,7 @@ pub async fn list(
             status.map(|status| FlowStatus { last_error: None, ..node.flows().with_queue(&name, status) });
         FlowInfo { name: name.to_string(), paused: is_paused(&text), status }
     });
-    Ok(Json(FlowPage { flows: flows.collect(), next, unanswered }))
+    Ok(view.json(FlowPage { flows: flows.collect(), next, unanswered }))
 }
 
 /// Reads nothing else of the definition, which a newer release may have written.
@@ -61,8 +75,15 @@ fn is_paused(text: &str) -> bool {
     serde_json::from_str::<Part>(text).is_ok_and(|part| part.paused)
 }
 
-pub async fn show(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Reply<FlowDetails> {
-    details(&node, &name).await.map(Json)
+pub async fn show(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    view: View,
+    Name(name): Name,
+) -> Reply<FlowDetails> {
+    let details = details(&node, &name).await?;
+    tenant::authorize(&caller, &details.definition.known)?;
+    Ok(view.json(details))
 }
 
 async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> {
@@ -111,23 +132,29 @@ pub struct Expected {
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
+    view: View,
+    Name(name): Name,
     Query(Expected { revision }): Query<Expected>,
     Body(definition): Body<Definition>,
 ) -> Reply<FlowDetails> {
     run_to_completion(async move {
-        let text = checked(&name, &definition)?;
+        tenant::authorize(&caller, &definition)?;
+        tenant::authorize_stored(&node, &caller, &name)?;
+        let (member, text) = (member_of(&node)?, checked(&name, &definition)?);
+        tenant::check(&member, &caller, &name, &text)?;
         schemas::check(&node, vec![(name.as_str(), &definition)]).await.map_err(|(_, error)| error)?;
         source_backlog::check(&node, &name, &definition).await?;
         let is_new = stored(&node, &name).is_err();
+        let permit = Allowance::Flows.reserve(&member, &caller, is_new.into()).await?;
         store(&node, &caller, "flow_set", &name, &definition, text.clone(), revision).await?;
+        drop(permit);
         let changed = [Changed { name: name.clone(), definition, is_new }];
         let (in_force, warnings) =
             join(in_force(&node, &changed), node.flows().check_connections(&name, &text)).await;
         in_force?;
         let mut details = details(&node, &name).await?;
         details.warnings.extend(warnings);
-        Ok(details)
+        Ok(view.show(details))
     })
     .await
 }
@@ -135,11 +162,12 @@ pub async fn set(
 pub async fn remove(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
+    Name(name): Name,
 ) -> Reply<()> {
     run_to_completion(async move {
         // A cluster without the flow may be too old for the command.
         stored(&node, &name)?;
+        tenant::authorize_stored(&node, &caller, &name)?;
         let removed = Change::RemoveFlow { name: name.as_str().into() };
         super::settings::change(&node, &caller, "flow_removed", removed).await
     })
@@ -149,34 +177,42 @@ pub async fn remove(
 pub async fn pause(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
+    view: View,
+    Name(name): Name,
 ) -> Reply<FlowDetails> {
-    set_paused(node, caller, name, true).await
+    set_paused(node, caller, view, name, true).await
 }
 
 pub async fn resume(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Path(name): Path<String>,
+    view: View,
+    Name(name): Name,
 ) -> Reply<FlowDetails> {
-    set_paused(node, caller, name, false).await
+    set_paused(node, caller, view, name, false).await
 }
 
-async fn set_paused(node: Arc<Node>, caller: Caller, name: String, paused: bool) -> Reply<FlowDetails> {
+async fn set_paused(
+    node: Arc<Node>,
+    caller: Caller,
+    view: View,
+    name: String,
+    paused: bool,
+) -> Reply<FlowDetails> {
     run_to_completion(async move {
         let (definition, revision) = find(&node, &name)?;
+        tenant::authorize(&caller, &definition)?;
         let definition = Definition { paused, ..definition };
         let action = if paused { "flow_paused" } else { "flow_resumed" };
         let text = definition.to_text();
         store(&node, &caller, action, &name, &definition, text, Some(revision)).await?;
-        details(&node, &name).await
+        Ok(view.show(details(&node, &name).await?))
     })
     .await
 }
 
 /// Checks a definition, and returns it as the cluster stores it.
 fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
-    check_name(name)?;
     definition.check(name)?;
     let text = definition.to_text();
     if text.len() > FLOW_BYTES_MAX {

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flows::{Checked, Definition};
@@ -18,10 +18,14 @@ use sql::{Input, Source, Statement};
 use tokio::sync::Semaphore;
 use util::env;
 
-use super::{find, schemas, warnings};
+use super::{find, schemas, tenant, warnings};
+use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::{FlowResult, FlowSample, FlowTestRequest, FlowTested};
+use crate::members::member_of;
 use crate::request::{Body, Path, Reply};
+use crate::tenancy::View;
+use crate::tenancy::allowance::Allowance;
 
 /// Samples of one request.
 const SAMPLES: RangeInclusive<usize> = 1..=1_000;
@@ -45,6 +49,8 @@ pub enum Action {
 /// Returns what would be sent. Sends nothing.
 pub async fn test(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    view: View,
     Path(Action::Test): Path<Action>,
     Body(request): Body<FlowTestRequest>,
 ) -> Reply<FlowTested> {
@@ -55,19 +61,22 @@ pub async fn test(
     }
     let (name, definition, has_target) = match (request.flow, request.definition, request.sql) {
         (Some(name), None, None) => {
+            let name = view.name(name);
             let (definition, _) = find(&node, &name)?;
             (name, definition, true)
         }
-        (None, Some(definition), None) => (UNNAMED.to_owned(), definition, true),
+        (None, Some(definition), None) => (view.name(UNNAMED.to_owned()), definition, true),
         // Some target is needed to check the rest.
         (None, None, Some(sql)) => {
             let to = "topic:test".to_owned();
-            (UNNAMED.to_owned(), Definition { sql, to, ..Definition::default() }, false)
+            (view.name(UNNAMED.to_owned()), Definition { sql, to, ..Definition::default() }, false)
         }
         _ => return Err(ApiError::invalid("set exactly one of flow, definition and sql")),
     };
-    // Functions of the statement may take long.
-    let permit = RUNNING.acquire().await;
+    tenant::authorize(&caller, &definition)?;
+    // Functions of the statement may take long, so a tenant runs one test at a time.
+    let turn = Allowance::Flows.reserve(&*member_of(&node)?, &caller, 0).await?;
+    let permit = (turn, RUNNING.acquire().await);
     let tested = env::blocking(move || {
         let (_permit, checked) = (permit, definition.check(&name)?);
         schemas::registry(&node).bind(&checked.statement)?;

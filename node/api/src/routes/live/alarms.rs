@@ -343,7 +343,7 @@ fn queue_dead_letters(queue: &QueueInfo) -> Option<Alarm> {
     (count > 0).then(|| {
         let (code, kind, owner) = match flow_of_queue(name) {
             Some(flow) => ("flow_dead_letters", "flow", flow),
-            None => ("queue_dead_letters", "work queue", &**name),
+            None => ("queue_dead_letters", "work queue", name.into()),
         };
         let text = format!("{kind} {owner} has {count} dead letter{}", if count == 1 { "" } else { "s" });
         let help = format!("inspect them with `rookery queue dead ls {name}`, then redrive or purge them");

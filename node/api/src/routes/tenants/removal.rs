@@ -155,6 +155,7 @@ impl Removal {
         let broker = &self.member.broker;
         let deleted = match kind {
             Kind::ApiKey => self.commit(Change::RemoveApiKey { name: key.into() }).await,
+            Kind::Flow => self.commit(Change::RemoveFlow { name: key.into() }).await,
             Kind::Client => wait_committed(broker.disconnect.end_session(key)).await,
             Kind::User => self.commit(Change::RemoveUser { name: key.into() }).await,
             Kind::UserQuotas => {

@@ -33,6 +33,10 @@ impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
         let allows_many_users = self.allows_many_users();
+        if matches!(change, Change::SetFlow { name, .. } if self.has_tenant_registry() && self.lacks_tenant_of(name))
+        {
+            return Err(Unchanged::NotFound);
+        }
         let settings = &mut self.settings;
         match change {
             Change::SetUsers { users, replace } => {
