@@ -1,8 +1,9 @@
-//! Rewrites the global names in responses to a tenant's local ones. Cursors are opaque and stay global.
+//! Rewrites the global names in responses to a tenant's local ones.
 
 use flows::FlowStatus;
 use mqtt::tenant::Tenant;
 
+use super::cursor::to_local as cursor;
 use crate::clients::{ClientEventInfo, ClientInfo, ClientPage, Kicked, QueuePage, QueuedInfo};
 use crate::delayed::{DelayedInfo, DelayedMessage, DelayedPage};
 use crate::error::ApiError;
@@ -96,20 +97,20 @@ macro_rules! localize {
 localize! {
     ApiError { message: text }
 
-    ClientPage { clients: nested }
+    ClientPage { clients: nested, next: cursor }
     ClientInfo { id: name, connection.username: name }
     ClientEventInfo { text: text }
-    Kicked { clients: name }
+    Kicked { clients: name, next: cursor }
     QueuePage { messages: nested }
     QueuedInfo { topic: topic }
     UserPresence { username: name, clients: nested }
     UserClient { clientid: name }
-    SubscriptionPage { subscriptions: nested }
+    SubscriptionPage { subscriptions: nested, next: cursor }
     SubscriptionInfo { client: name, filter: topic }
     Subscribed { subscriptions: nested }
     SubscribedFilter { filter: topic }
 
-    RetainedPage { messages: nested }
+    RetainedPage { messages: nested, next: cursor }
     RetainedItem { info: nested, publisher: name }
     RetainedMessage { info: nested, publisher: name }
     RetainedInfo { topic: topic }
@@ -117,18 +118,18 @@ localize! {
     DelayedMessage { info: nested }
     DelayedInfo { topic: topic, publisher: name, username: name }
 
-    UserPage { users: nested }
+    UserPage { users: nested, next: cursor }
     UserInfo { name: name }
     UserBatchResult { generated: nested, existing: name }
     GeneratedUser { name: name }
     UserQuotas { name: name }
-    GroupPage { groups: nested }
+    GroupPage { groups: nested, next: cursor }
     GroupInfo { name: name }
-    MemberPage { members: name }
-    BanPage { bans: nested }
+    MemberPage { members: name, next: cursor }
+    BanPage { bans: nested, next: cursor }
     BanInfo { value: name }
 
-    FlowPage { flows: nested }
+    FlowPage { flows: nested, next: cursor }
     FlowInfo { name: name }
     FlowDetails { name: name, status: nested, nodes: nested }
     FlowOnNode { status: nested }

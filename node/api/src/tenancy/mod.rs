@@ -2,6 +2,7 @@
 
 pub mod allowance;
 pub mod contents;
+mod cursor;
 mod localize;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use broker::audit::Refusals;
 use mqtt::Tenant;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use server::{Member, Node};
 
 use self::localize::Localize;
@@ -59,6 +60,11 @@ impl View {
     /// As [`Self::name`], for a topic or filter.
     pub fn topic(&self, local: String) -> String {
         self.tenant().filter(|_| !local.is_empty()).map(|tenant| tenant.mount(&local)).unwrap_or(local)
+    }
+
+    /// The global form of a cursor. [`confine`] converts the one in the query.
+    pub fn cursor(&self, local: String) -> String {
+        self.tenant().and_then(|tenant| cursor::to_global(&local, tenant)).unwrap_or(local)
     }
 
     pub fn has_name(&self, global: &str) -> bool {
@@ -126,7 +132,10 @@ pub struct Confinement {
 /// Passes an admitted request on with its [`View`], or refuses it.
 pub async fn confine(State(confinement): State<Arc<Confinement>>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
-    let view = match confinement.view_of(&mut parts) {
+    let view = match confinement
+        .view_of(&mut parts)
+        .and_then(|view| convert_cursor(&mut parts, &view).map(|()| view))
+    {
         Ok(view) => view,
         Err(refusal) => return refusal.into_response(),
     };
@@ -152,7 +161,8 @@ impl Confinement {
         let path = request.extensions.get::<MatchedPath>();
         let route = path.and_then(|path| routes::find(&request.method, path.as_str()));
         let tenancy = route.map_or(Tenancy::Cluster, |route| route.tenancy);
-        let named = take_parameter(request)?;
+        let named = take_parameter(request, PARAMETER)?;
+        let named: Option<Tenant> = named.map(|name| name.parse().map_err(ApiError::invalid)).transpose()?;
         if let Some(own) = caller.tenant() {
             if tenancy == Tenancy::Keys && named.is_none_or(|named| named == *own) {
                 return Ok(View(Some(own.clone())));
@@ -185,20 +195,30 @@ impl Confinement {
     }
 }
 
-/// Removes the parameter from the query, since handlers reject those that they do not know.
-fn take_parameter(request: &mut Parts) -> Result<Option<Tenant>, ApiError> {
-    let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+fn convert_cursor(request: &mut Parts, view: &View) -> Result<(), ApiError> {
+    if view.tenant().is_some()
+        && let Some(local) = take_parameter(request, "cursor")?
+    {
+        let uri =
+            format!("{}&cursor={}", request.uri, utf8_percent_encode(&view.cursor(local), NON_ALPHANUMERIC));
+        request.uri = uri.parse().map_err(ApiError::invalid)?;
+    }
+    Ok(())
+}
+
+/// Removes a parameter from the query, since handlers reject those that they do not know.
+fn take_parameter(request: &mut Parts, wanted: &str) -> Result<Option<String>, ApiError> {
+    let decoded = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
     let (mut values, mut others) = (Vec::new(), Vec::new());
     for pair in request.uri.query().unwrap_or_default().split('&') {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if decoded(name) == PARAMETER { values.push(decoded(value)) } else { others.push(pair) }
+        if decoded(name) == wanted { values.push(decoded(value)) } else { others.push(pair) }
     }
-    let tenant = match values.as_slice() {
-        [] => return Ok(None),
-        [name] => name.parse().map_err(ApiError::invalid)?,
-        _ => return Err(ApiError::invalid("tenant: given more than once")),
-    };
+    let Some(value) = values.pop() else { return Ok(None) };
+    if !values.is_empty() {
+        return Err(ApiError::invalid(format!("{wanted}: given more than once")));
+    }
     request.uri =
         format!("{}?{}", request.uri.path(), others.join("&")).parse().map_err(ApiError::invalid)?;
-    Ok(Some(tenant))
+    Ok(Some(value))
 }

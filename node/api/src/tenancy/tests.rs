@@ -207,7 +207,10 @@ async fn listings_and_messages_have_local_names_and_nothing_from_outside() {
         let (mut found, mut cursor) = (Vec::new(), Some(String::new()));
         while let Some(from) = cursor {
             let page = acme.get(&format!("{path}&limit=1{from}")).await;
-            assert!(!page.to_string().contains("foreign"), "{path}: {page}");
+            assert!(
+                !["foreign", "$tenant"].iter().any(|text| page.to_string().contains(text)),
+                "{path}: {page}"
+            );
             let items = page[list].as_array().expect("a list").iter();
             found.extend(items.map(|item| item[field].as_str().expect("a name").to_owned()));
             let escaped =

@@ -127,6 +127,7 @@ pub async fn some(
         return Err(ApiError::invalid("filter.tenant: unknown field; use the query parameter `tenant`"));
     }
     request.filter = confined(request.filter, &view);
+    request.cursor = request.cursor.map(|cursor| view.cursor(cursor));
     check_bounds("rate_per_s", &request.rate_per_s, &KICK_RATES)?;
     run_to_completion(async move {
         let ended = end_clients(&node, &caller, &request).await.map(|kicked| view.show(kicked));
