@@ -55,7 +55,8 @@ pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use revision::CredentialRevision;
 pub use role::Role;
 pub use rules::{
-    Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TopicPattern,
+    Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TENANT_RULES_MAX,
+    TopicPattern,
 };
 pub use scope::{GroupScope, OutOfScope, ScopeError, TopicScope};
 pub use secret::SecretHash;

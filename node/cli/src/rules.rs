@@ -57,6 +57,11 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
             set(&api, rules, Some(revision), format).await
         }
         RulesCommand::Rm { api, number } => {
+            if api.api.tenant.is_some() {
+                let what =
+                    "the key decides whose rules are numbered: omit --tenant, and unset ROOKERY_TENANT";
+                return Err(Failure::new(Exit::Usage, what));
+            }
             let api = Api::new(api.api);
             let RuleList { revision, mut rules } = api.get(PATH).await?;
             if number > rules.len() {

@@ -110,7 +110,7 @@ pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, Rebalanc
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;
-pub use cluster::settings::tenants::TenantConfig;
+pub use cluster::settings::tenants::{TenantConfig, TenantRules};
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::users::UserBatch;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings};

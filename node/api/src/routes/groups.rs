@@ -51,7 +51,7 @@ pub async fn list(
         }
     };
     if let Some(scope) = caller.admission.scope() {
-        let rules = rules(&member);
+        let rules = rules(&member, &view.name("_".to_owned()));
         let scope = scope.groups(&rules);
         page.retain(|(name, group)| scope.check(name, &group.subscriptions).is_ok());
     }
@@ -221,7 +221,7 @@ fn find(member: &Member, name: &str) -> Result<UserGroup, ApiError> {
 fn find_for(caller: &Caller, member: &Member, name: &str) -> Result<UserGroup, ApiError> {
     let group = find(member, name)?;
     if let Some(scope) = caller.admission.scope() {
-        let checked = scope.groups(&rules(member)).check(name, &group.subscriptions);
+        let checked = scope.groups(&rules(member, name)).check(name, &group.subscriptions);
         checked.map_err(|why| out_of_scope(name, &scope, why))?;
     }
     Ok(group)
@@ -251,8 +251,8 @@ fn out_of_scope(name: &str, scope: &TopicScope, why: OutOfScope) -> ApiError {
     ApiError::new(ErrorKind::Unauthorized, what)
 }
 
-fn rules(member: &Member) -> Rules {
-    member.broker.state().settings().rules().0.clone()
+fn rules(member: &Member, group: &str) -> Rules {
+    member.broker.state().settings().rules_for_group(group)
 }
 
 fn info(name: &str, group: &UserGroup) -> GroupInfo {

@@ -498,12 +498,16 @@ fn access() -> Vec<Route> {
             .for_tenants()
             .named("removeUser", "Remove a user")
             .fails(&[Timeout]),
-        get(ADMIN, "/api/v1/rules", settings::rules::show).named("getRules", "Get the ACL rules"),
+        get(ADMIN, "/api/v1/rules", settings::rules::show)
+            .for_tenants()
+            .named("getRules", "Get the ACL rules of the cluster, or a tenant's own"),
         put(ADMIN, "/api/v1/rules", settings::rules::set)
-            .named("setRules", "Replace all ACL rules")
+            .for_tenants()
+            .named("setRules", "Replace the ACL rules of the cluster, or those of the key's tenant")
             .fails(&[Conflict, Timeout])
             .max_body(MAX_RULES_BYTES),
         post(ADMIN, "/api/v1/acl/check", settings::rules::check)
+            .for_tenants()
             .named("checkRules", "Check whether the ACL allows a publish or subscription"),
         get(ADMIN, "/api/v1/bans", settings::bans::list)
             .for_tenants()

@@ -263,7 +263,7 @@ async fn invalid_requests_are_refused() {
         ("PUT /api/v1/tenants/a", json!({ "quotas": { "clients": 1 } }), 400),
         ("GET /api/v1/clients?tenant=", Value::Null, 400),
         ("GET /api/v1/clients?tenant=a&tenant=b", Value::Null, 400),
-        ("PUT /api/v1/rules?tenant=a", json!({ "rules": [] }), 400),
+        ("GET /api/v1/schemas?tenant=a", Value::Null, 400),
         ("POST /api/v1/clients/kick", filter(json!({ "tenant": "a" })), 400),
         ("GET /api/v1/history?range_s=0", Value::Null, 400),
         ("GET /api/v1/history?range_s=86401", Value::Null, 400),

@@ -12,6 +12,7 @@ mod localize;
 mod name;
 mod packed;
 mod pattern;
+mod restriction;
 mod rule;
 mod text;
 
@@ -22,6 +23,7 @@ use std::sync::Arc;
 pub use error::{RuleError, RuleSyntaxError};
 pub(crate) use packed::PackedRule;
 pub use pattern::TopicPattern;
+pub use restriction::TENANT_RULES_MAX;
 pub use rule::{Actions, Effect, Rule};
 use serde::{Deserialize, Serialize};
 pub(crate) use text::{value, words};

@@ -27,6 +27,7 @@ impl ReadAccess<'_> {
     pub fn is_unrestricted(&self) -> bool {
         let policy = self.acl.policy();
         policy.rules.0.is_empty()
+            && policy.rules_of(self.client.tenant()).is_none()
             && policy.permits_unmatched()
             && self.client.principal().is_none_or(|principal| principal.rules.0.is_empty())
     }

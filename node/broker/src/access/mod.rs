@@ -1,4 +1,5 @@
-//! Who may connect, and what a client may do: by its own rules first, and then by those of the cluster.
+//! Who may connect, and what a client may do: by its own rules first, and then by those of the cluster. Its tenant's
+//! rules can only restrict that.
 
 pub mod authenticate;
 pub mod delivery;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use auth::{Ask, Effect, Membership, Rule, Subject};
+use auth::{Ask, Membership, Rule, Rules, Subject};
 use mqtt::QoS;
 use session::{Conn, Event, Metric};
 use state::State;
@@ -71,7 +72,10 @@ impl Acl {
     /// As [`Self::follow`], after a change of the settings. Most leave the policy as it is, and must not copy the rules.
     pub(crate) fn follow_change(&self, state: &State) {
         let (policy, settings) = (self.policy(), state.settings());
-        if policy.rules_revision != settings.rules().1 || policy.has_users != (settings.user_count() > 0) {
+        if policy.rules_revision != settings.rules().1
+            || !Arc::ptr_eq(&policy.tenant_rules, settings.tenant_rules())
+            || policy.has_users != (settings.user_count() > 0)
+        {
             self.follow(state);
         }
     }
@@ -89,13 +93,14 @@ impl Acl {
     /// Whether the cluster's `connect` rules accept this client, which has passed authentication.
     pub(crate) fn permits_connect(&self, conn: &Conn, client_id: &str) -> bool {
         let policy = self.policy();
-        policy.rules.admits(&Subject {
+        let subject = Subject {
             client_id,
             user: conn.principal().map(|principal| &*principal.name),
-            address: if policy.looks_at_addresses { conn.address().map(|a| a.ip()) } else { None },
+            address: if policy.needs_address(conn.tenant()) { conn.address().map(|a| a.ip()) } else { None },
             tenant: conn.tenant(),
             ..Subject::default()
-        })
+        };
+        policy.rules.admits(&subject) && policy.rules_of(conn.tenant()).is_none_or(|own| own.admits(&subject))
     }
 
     /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
@@ -131,7 +136,10 @@ impl Acl {
 
     /// Whether a rule for this client depends on the groups of its user.
     pub(crate) fn has_group_rules(&self, conn: &Conn) -> bool {
-        self.policy().names_groups || conn.principal().is_some_and(|principal| principal.rules.names_groups())
+        let policy = self.policy();
+        policy.names_groups
+            || policy.rules_of(conn.tenant()).is_some_and(Rules::names_groups)
+            || conn.principal().is_some_and(|principal| principal.rules.names_groups())
     }
 
     #[inline]
@@ -146,7 +154,7 @@ impl Acl {
         let policy = self.policy();
         let principal = conn.principal();
         let own = principal.map(|principal| &principal.rules).filter(|rules| !rules.0.is_empty());
-        if own.is_none() && policy.rules.0.is_empty() {
+        if own.is_none() && policy.rules.0.is_empty() && policy.rules_of(conn.tenant()).is_none() {
             return decided(policy.permits_unmatched(), None);
         }
         let subject = Subject {
@@ -154,15 +162,13 @@ impl Acl {
             user: principal.map(|principal| &*principal.name),
             common_name: principal.and_then(|principal| principal.common_name.as_deref()),
             // This is a system call, so only if a rule needs it.
-            address: if policy.looks_at_addresses { conn.address().map(|a| a.ip()) } else { None },
+            address: if policy.needs_address(conn.tenant()) { conn.address().map(|a| a.ip()) } else { None },
             groups,
             tenant: conn.tenant(),
         };
         let own = own.and_then(|rules| rules.deciding(&subject, ask));
-        match own.or_else(|| policy.rules.deciding(&subject, ask)) {
-            Some(rule) => decided(rule.effect == Effect::Allow, Some(rule)),
-            None => decided(policy.permits_unmatched(), None),
-        }
+        let (allowed, rule) = policy.decide(&subject, ask, own);
+        decided(allowed, rule)
     }
 
     /// Whether the server may subscribe the client to `filter`, and the rule that decides, if one does.

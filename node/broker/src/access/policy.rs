@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use auth::scram::Shapes;
-use auth::{Directory, NoMatch, Rule, Rules, User};
-use state::{Change, Command, State};
+use auth::{Ask, Directory, Effect, NoMatch, Rule, Rules, Subject, User};
+use mqtt::Tenant;
+use state::{Change, Command, State, TenantRules};
 
 use super::Acl;
 
@@ -23,6 +24,7 @@ pub struct Permissions {
 pub struct Policy {
     pub rules: Rules,
     pub rules_revision: u64,
+    pub tenant_rules: Arc<TenantRules>,
     /// The cluster has users, so that clients can authenticate.
     pub has_users: bool,
     pub looks_at_addresses: bool,
@@ -40,9 +42,35 @@ impl Policy {
             looks_at_addresses: rules.0.iter().any(Rule::looks_at_address),
             names_groups: rules.names_groups(),
             rules: rules.clone(),
+            tenant_rules: state.settings().tenant_rules().clone(),
             rules_revision,
             permissions,
         }
+    }
+
+    /// A tenant's own rules.
+    #[inline]
+    pub(crate) fn rules_of(&self, tenant: Option<&Tenant>) -> Option<&Rules> {
+        self.tenant_rules.get(tenant?.name()).map(|(rules, _)| rules)
+    }
+
+    pub(crate) fn needs_address(&self, tenant: Option<&Tenant>) -> bool {
+        self.looks_at_addresses
+            || self.rules_of(tenant).is_some_and(|own| own.0.iter().any(Rule::looks_at_address))
+    }
+
+    /// Whether `ask` is allowed, and by which rule. A match among the client's own rules precedes the cluster's.
+    #[inline]
+    pub(crate) fn decide<'a>(
+        &'a self,
+        subject: &Subject<'_>,
+        ask: Ask<'_>,
+        own: Option<&'a Rule>,
+    ) -> (bool, Option<&'a Rule>) {
+        let rule = own.or_else(|| self.rules.deciding(subject, ask));
+        let decision =
+            (rule.map_or_else(|| self.permits_unmatched(), |rule| rule.effect == Effect::Allow), rule);
+        self.rules_of(subject.tenant).map_or(decision, |rules| rules.restrict(subject, ask, decision))
     }
 
     /// Whether a client may do what no rule matches.

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, Effect, Rule, Subject};
+use auth::{Ask, Rule, Subject};
 use mqtt::topic::{filters_overlap, is_reserved, matches};
 use mqtt::{QoS, tenant};
 use session::Conn;
@@ -43,8 +43,8 @@ impl AclClient for Conn {
 impl AclClient for Subject<'_> {
     fn evaluate<T>(&self, acl: &Acl, ask: Ask<'_>, decided: impl FnOnce(bool, Option<&Rule>) -> T) -> T {
         let policy = acl.policy();
-        let rule = policy.rules.deciding(self, ask);
-        decided(rule.map_or_else(|| policy.permits_unmatched(), |rule| rule.effect == Effect::Allow), rule)
+        let (allowed, rule) = policy.decide(self, ask, None);
+        decided(allowed, rule)
     }
 }
 

@@ -49,6 +49,7 @@ impl Acl {
                 });
             }
             Change::SetRules { .. }
+            | Change::SetTenantRules { .. }
             | Change::SetTenant { .. }
             | Change::SetUserQuotas { .. }
             | Change::LiftBan { .. }

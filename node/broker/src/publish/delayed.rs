@@ -233,6 +233,8 @@ impl DelayedMessages {
                 None => policy.permits_unmatched(),
             },
         };
+        let own = policy.rules_of(tenant.as_ref());
+        let is_allowed = own.map_or(is_allowed, |own| own.restrict(&subject, ask, (is_allowed, None)).0);
         (!is_allowed).then_some("the ACL no longer allows a delayed message")
     }
 

@@ -22,6 +22,7 @@ pub(super) fn samples_since_0_3() -> Samples {
     let publish = Publish { user: Some("ann".into()), ..Publish::new(message()) };
     let key = ApiCredential::Key { name: "ci".into(), revision };
     let authorized = |credential, command| Command::Authorized { credential, command: Box::new(command) };
+    let rules = auth::Rules(["deny tenant acme any a".parse().expect("a rule")].into());
     let memory = |bytes| Quotas { memory_bytes: Some(bytes), ..Quotas::default() };
     let config = TenantConfig { quotas: memory(2), user_quotas: memory(1) };
     let tenant = || "acme".parse().expect("a name");
@@ -32,6 +33,10 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),
+        (
+            "SetTenantRules",
+            Command::Settings(Change::SetTenantRules { tenant: tenant(), rules, expected: Some(4) }),
+        ),
     ]
 }
 

@@ -118,7 +118,7 @@ impl Contents {
             }
             Item::User(..) => self.users += 1,
             Item::Tenant(..) => self.tenants += 1,
-            Item::Rules(rules, _) => self.rules += rules.0.len() as u64,
+            Item::Rules(rules, _) | Item::TenantRules(_, (rules, _)) => self.rules += rules.0.len() as u64,
             Item::Ban(..) => self.bans += 1,
             Item::Flow(..) => self.flows += 1,
             Item::Schema(..) => self.schemas += 1,

@@ -79,6 +79,7 @@ impl Loader {
             Item::Place(client, filter, place) => sessions.places.set(&client.into(), filter, place),
 
             Item::Tenant(name, config) => _ = cluster.settings.tenants.replace_tenant(name, Some(config)),
+            Item::TenantRules(name, rules) => cluster.settings.tenants.replace_rules(name, Some(rules)),
             Item::UserQuotas(user, quotas) => self.user_quotas(user, quotas),
             Item::User(name, user) => cluster.settings.set_user(name.into(), user),
             Item::Rules(rules, revision) => cluster.settings.set_rules(rules, revision),

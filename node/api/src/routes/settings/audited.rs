@@ -51,6 +51,7 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
         Change::SetSchema { name, descriptor_set, .. } => {
             json!({ "name": name, "bytes": descriptor_set.len() })
         }
+        Change::SetTenantRules { tenant, rules, .. } => json!({ "tenant": tenant, "rules": rules.0.len() }),
         Change::RemoveTenant { tenant } => json!(tenant),
         Change::SetUserQuotas { user, quotas } => json!({ "name": user, "quotas": quotas }),
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, Membership, Rule, Rules, Subject};
+use auth::{Ask, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, Tenant, tenant, topic};
@@ -13,18 +13,25 @@ use super::users::check_tenant;
 use super::{change, user_of_cluster};
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::guard::forbidden;
 use crate::members::member_of;
 use crate::request::{Body, Reply, run_to_completion};
 use crate::routes::messages::levels_max;
 use crate::settings::{CheckRequest, Checked, RuleList, RulesRequest};
+use crate::tenancy::View;
 
-pub async fn show(State(node): State<Arc<Node>>) -> Reply<RuleList> {
-    rule_list(&node).map(Json)
+pub async fn show(State(node): State<Arc<Node>>, view: View) -> Reply<RuleList> {
+    rule_list(&node, &view).map(Json)
 }
 
-fn rule_list(node: &Node) -> Result<RuleList, ApiError> {
+fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
     let member = member_of(node)?;
     let state = member.broker.state();
+    if let Some(tenant) = view.tenant() {
+        let (rules, revision) =
+            state.settings().tenant_rules().get(tenant.name()).cloned().unwrap_or_default();
+        return Ok(RuleList { revision, rules: rules.0.iter().map(Rule::local_text).collect() });
+    }
     let (rules, revision) = state.settings().rules();
     Ok(RuleList { revision, rules: rules.0.iter().map(ToString::to_string).collect() })
 }
@@ -33,30 +40,60 @@ fn rule_list(node: &Node) -> Result<RuleList, ApiError> {
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    view: View,
     Body(RulesRequest { rules, revision }): Body<RulesRequest>,
 ) -> Reply<RuleList> {
-    let rules = rules_of(&rules)?;
+    let rules = rules_of(&rules, view.tenant())?;
+    let wanted = match view.tenant() {
+        None => Change::SetRules { rules, expected: revision },
+        // An operator's `rules add --tenant` edits the cluster's list, so `rules rm --tenant` must not edit another.
+        Some(_) if caller.admission.tenant().is_none() => {
+            return Err(ApiError::invalid(
+                "only a tenant's key changes its own rules; for the cluster's, omit --tenant (tenant), and unset \
+                 ROOKERY_TENANT",
+            ));
+        }
+        Some(_) if rules.0.len() > TENANT_RULES_MAX => {
+            let what =
+                format!("a tenant may have {TENANT_RULES_MAX} rules: combine them with %u, %c or ${{group}}");
+            return Err(ApiError::invalid(what));
+        }
+        Some(tenant) => Change::SetTenantRules { tenant: tenant.clone(), rules, expected: revision },
+    };
     run_to_completion(async move {
-        let wanted = Change::SetRules { rules, expected: revision };
         change(&node, &caller, "rules_set", wanted).await?;
-        rule_list(&node)
+        rule_list(&node, &view)
     })
     .await
 }
 
-fn rules_of(lines: &[String]) -> Result<Rules, ApiError> {
+fn rules_of(lines: &[String], tenant: Option<&Tenant>) -> Result<Rules, ApiError> {
     let rules: Result<Vec<Rule>, _> = lines
         .iter()
         .zip(1..)
         .map(|(line, number)| {
-            Rule::read(line).map_err(|error| ApiError::invalid(format!("rule {number}: {error}")))
+            let rule = Rule::read(line).map_err(|error| error.to_string());
+            let rule = match tenant {
+                Some(tenant) => rule.and_then(|rule| rule.owned_by(tenant)),
+                None => rule,
+            };
+            rule.map_err(|error| ApiError::invalid(format!("rule {number}: {error}")))
         })
         .collect();
     Ok(Rules(rules?.into()))
 }
 
 /// Checks whether the rules allow a client an action.
-pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest>) -> Reply<Checked> {
+pub async fn check(
+    State(node): State<Arc<Node>>,
+    view: View,
+    Body(mut check): Body<CheckRequest>,
+) -> Reply<Checked> {
+    if let Some(own) = view.tenant()
+        && check.tenant.get_or_insert_with(|| own.to_string()) != own.name()
+    {
+        return Err(forbidden(format!("tenant: this request is limited to {own}")));
+    }
     let levels_max = levels_max(&node);
     let qos = QoS::from_u8(check.qos).ok_or_else(|| ApiError::invalid("qos must be 0, 1 or 2"))?;
     let wrong = |error: topic::TopicError| ApiError::invalid(format!("topic: {error}"));
@@ -112,5 +149,5 @@ pub async fn check(State(node): State<Arc<Node>>, Body(check): Body<CheckRequest
         }
         _ => acl.decide_for(&subject, ask),
     };
-    Ok(Json(Checked { allowed, rule: rule.as_ref().map(ToString::to_string) }))
+    Ok(Json(Checked { allowed, rule: rule.map(|rule| rule.to_string()) }))
 }

@@ -150,6 +150,12 @@ pub enum Change {
     RemoveTenant {
         tenant: Tenant,
     },
+    /// As `SetRules`, for a tenant's own rules.
+    SetTenantRules {
+        tenant: Tenant,
+        rules: Rules,
+        expected: Option<u64>,
+    },
     /// `user` is a global name. Unlimited quotas remove the entry.
     SetUserQuotas {
         user: Arc<str>,
@@ -329,6 +335,9 @@ impl Settings {
                 return Err(Unchanged::Conflict);
             }
             Change::RemoveTenant { tenant } => self.tenants.remove(tenant)?,
+            Change::SetTenantRules { tenant, rules, expected } => {
+                self.tenants.set_rules(tenant, rules, *expected)?
+            }
             Change::SetUserQuotas { user, quotas } => return self.tenants.set_user_quotas(user, *quotas),
             Change::SetGroup { .. } | Change::RemoveGroup { .. } | Change::SetMembers { .. } => {
                 return self.groups.change(change);

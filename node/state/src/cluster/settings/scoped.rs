@@ -29,7 +29,8 @@ impl GroupChange {
     /// # Errors
     /// The group `name` is outside the scope, before or after the change.
     pub fn check(&self, name: &str, scope: &TopicScope, settings: &Settings) -> Result<(), OutOfScope> {
-        let scope = scope.groups(&settings.rules);
+        let rules = settings.rules_for_group(name);
+        let scope = scope.groups(&rules);
         if let Some(group) = settings.user_group(name) {
             scope.check(name, &group.subscriptions)?;
         }

@@ -1,7 +1,9 @@
-//! The declared tenants, and the quotas of tenants and users.
+//! The declared tenants, their own ACL rules, and the quotas of tenants and users.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use auth::Rules;
 use mqtt::tenant::{self, Tenant};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +13,9 @@ use crate::limits::{TENANTS_MAX, USER_QUOTAS_MAX};
 use crate::outcome::Unchanged;
 use crate::{QuotaKey, QuotaScope, Quotas, Resource};
 
+/// The memory of a typical rule.
+const RULE_BYTES: usize = 512;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantConfig {
     /// For all of the tenant's clients together.
@@ -19,12 +24,18 @@ pub struct TenantConfig {
     pub user_quotas: Quotas,
 }
 
+/// The own rules of each tenant that has set any, and their revision.
+pub type TenantRules = BTreeMap<Arc<str>, (Rules, u64)>;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tenants {
     pub(crate) declared: CowMap<TenantConfig>,
     /// By global user name. The user need not be one of the cluster's.
     pub(crate) user_quotas: CowMap<Quotas>,
-    /// The entries of both that limit backlog bytes. Without any, a publish need not find out whose backlog it adds to.
+    pub(crate) rules: Arc<TenantRules>,
+    /// The sum of their lengths.
+    rule_count: usize,
+    /// The tenants and users that limit backlog bytes. Without any, a publish need not find out whose backlog it adds to.
     backlog_quotas: usize,
 }
 
@@ -80,7 +91,33 @@ impl Tenants {
     }
 
     pub(super) fn remove(&mut self, tenant: &Tenant) -> Result<(), Unchanged> {
-        self.replace_tenant(tenant.name(), None).map(drop).ok_or(Unchanged::NotFound)
+        self.replace_tenant(tenant.name(), None).ok_or(Unchanged::NotFound)?;
+        self.replace_rules(tenant.name(), None);
+        Ok(())
+    }
+
+    pub(super) fn set_rules(
+        &mut self,
+        tenant: &Tenant,
+        rules: &Rules,
+        expected: Option<u64>,
+    ) -> Result<(), Unchanged> {
+        self.declared.get(tenant.name()).ok_or(Unchanged::NotFound)?;
+        let revision = self.rules.get(tenant.name()).map_or(0, |(_, revision)| *revision);
+        if expected.is_some_and(|expected| expected != revision) {
+            return Err(Unchanged::Conflict);
+        }
+        self.replace_rules(tenant.name(), Some((rules.clone(), revision + 1)));
+        Ok(())
+    }
+
+    pub(crate) fn replace_rules(&mut self, tenant: &str, new: Option<(Rules, u64)>) {
+        let all = Arc::make_mut(&mut self.rules);
+        self.rule_count -= all.remove(tenant).map_or(0, |(old, _)| old.0.len());
+        if let Some(new) = new {
+            self.rule_count += new.0.0.len();
+            all.insert(tenant.into(), new);
+        }
     }
 
     pub(super) fn set_user_quotas(&mut self, user: &Arc<str>, quotas: Quotas) -> Result<bool, Unchanged> {
@@ -94,13 +131,28 @@ impl Tenants {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.declared.heap_bytes() + self.user_quotas.heap_bytes()
+        self.declared.heap_bytes() + self.user_quotas.heap_bytes() + self.rule_count * RULE_BYTES
     }
 }
 
 impl Settings {
     pub fn tenant(&self, name: &str) -> Option<&TenantConfig> {
         self.tenants.declared.get(name)
+    }
+
+    /// A change replaces the `Arc`, if anybody else holds it.
+    pub fn tenant_rules(&self) -> &Arc<TenantRules> {
+        &self.tenants.rules
+    }
+
+    /// The rules that can grant something to the members of a group: the cluster's, and those of its tenant.
+    pub fn rules_for_group(&self, group: &str) -> Rules {
+        match tenant::split_name(group).and_then(|(tenant, _)| self.tenants.rules.get(tenant)) {
+            Some((own, _)) if own.names_groups() => {
+                Rules(self.rules.0.iter().chain(&*own.0).cloned().collect())
+            }
+            _ => self.rules.clone(),
+        }
     }
 
     pub fn tenant_count(&self) -> usize {

@@ -103,6 +103,9 @@ impl Parts {
         out.items(kind::USER_QUOTAS, settings.tenants.user_quotas.sorted())?;
         out.items(kind::USER, settings.users_for_snapshot())?;
         out.plain(kind::RULES, settings.rules())?;
+        for entry in settings.tenant_rules().iter() {
+            out.plain(kind::TENANT_RULES, entry)?;
+        }
         out.items(kind::API_KEY, settings.api_keys.sorted())?;
         out.items(kind::FLOW, settings.flows.all().sorted())?;
         out.plain_items(kind::SCHEMA, settings.schemas().iter())?;

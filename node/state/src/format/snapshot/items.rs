@@ -70,6 +70,7 @@ pub(crate) mod kind {
     pub const DEDUP_ID: u8 = 32;
     pub const BIRTH_HISTORY: u8 = 33;
     pub const GLOBALS: u8 = 34;
+    pub const TENANT_RULES: u8 = 35;
     /// The number of preceding items, which reveals a missing record. The same in all format versions.
     pub const END: u8 = 255;
 }
@@ -100,6 +101,7 @@ pub(crate) enum Item<'a> {
     User(&'a str, User),
     /// With their revision.
     Rules(Rules, u64),
+    TenantRules(&'a str, (Rules, u64)),
     ApiKey(&'a str, ApiKey),
     Flow(&'a str, Flow),
     Schema(&'a str, &'a [u8]),
@@ -139,6 +141,7 @@ impl<'a> Item<'a> {
             kind::USER_QUOTAS => Self::UserQuotas(input.body()?, input.extensible()?),
             kind::USER => Self::User(input.body()?, input.extensible()?),
             kind::RULES => Self::Rules(input.body()?, input.plain()?),
+            kind::TENANT_RULES => Self::TenantRules(input.body()?, input.plain()?),
             kind::API_KEY => Self::ApiKey(input.body()?, input.extensible()?),
             kind::FLOW => Self::Flow(input.body()?, input.extensible()?),
             kind::SCHEMA => Self::Schema(input.body()?, input.plain()?),
