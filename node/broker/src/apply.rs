@@ -242,6 +242,7 @@ impl Replica for Applier {
             node.forwarder.peer_up(peer, epoch);
         }
         drain.follow_snapshot();
+        self.0.tenants.follow_all(&self.0);
         if is_over {
             self.0.end_epoch();
             // Before the entries count as applied: another node that waits for that would take the deliveries as made.
@@ -255,7 +256,9 @@ impl Replica for Applier {
 impl Applier {
     fn follow_quotas(&self, change: &state::Change) {
         match change {
-            state::Change::SetTenant { .. } | state::Change::RemoveTenant { .. } => {}
+            state::Change::SetTenant { tenant, .. } | state::Change::RemoveTenant { tenant, .. } => {
+                self.0.tenants.follow(&self.0, [tenant.name().into()].into());
+            }
             state::Change::SetUserQuotas { user, .. } => self.0.subscriptions.recount_user(user.clone()),
             _ => return,
         }

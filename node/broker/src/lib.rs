@@ -27,6 +27,7 @@ mod shared;
 mod sink_error;
 mod streams;
 mod subscribe;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod work_queues;
@@ -138,6 +139,7 @@ pub struct Broker {
     dispatcher: Arc<Dispatcher>,
     shared: Arc<SharedSubscriptions>,
     connect: Arc<ConnectHandler>,
+    tenants: tenants::KnownTenants,
     /// See [`Self::finish_recovery`].
     recovering: AtomicBool,
 }
@@ -204,6 +206,7 @@ impl Broker {
                 &publisher,
             ),
             flow_queues: FlowQueues::new(&node, &backlogs),
+            tenants: tenants::KnownTenants::default(),
             overlap: OverlapPolicy::default(),
             drain: Drainer::new(&node),
             rebalancer: Rebalancer::new(&node, &index),

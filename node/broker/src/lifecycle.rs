@@ -56,6 +56,7 @@ impl Broker {
     /// Call this when Raft has replayed what this node had stored. Until then `apply` only rebuilds the state: the effects
     /// of those entries concerned an earlier process.
     pub fn finish_recovery(&self) {
+        self.tenants.follow_all(self);
         self.recovering.store(false, Ordering::Release);
     }
 

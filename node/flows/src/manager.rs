@@ -342,7 +342,14 @@ impl Flows {
                     if let Some(old) = leaving.remove(&name) {
                         old.gone().await;
                     }
-                    let folder = folder_of(&name);
+                    let tenant = plan.tenant.as_ref();
+                    let folder = match tenant
+                        .map_or(0, |tenant| self.services.publish.tenant_retired_ms(tenant.name()))
+                    {
+                        0 => folder_of(&name),
+                        // A node that was down must not take the previous tenant's buffer for this one's.
+                        identity => format!("{}~{identity}", folder_of(&name)),
+                    };
                     let has_files = left.remove(&folder);
                     let flow = self.begin(name.clone(), &folder, has_files, &plan);
                     if has_files {

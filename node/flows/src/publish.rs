@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use connectors::{HOPS_MAX, Item, Provenance, Report};
+use connectors::{HOPS_MAX, Item, Provenance, Report, final_topic};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
-use mqtt::{Message, QoS};
+use mqtt::{Message, QoS, tenant};
 use serde_json::json;
 
 use super::flow::Flow;
@@ -33,6 +33,11 @@ pub trait Publish: Send + Sync {
     /// Publishes a message after those of earlier calls, whichever future is polled first. Completes when a client would
     /// get its acknowledgement.
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>>;
+
+    /// See [`state::Settings::tenant_retired_ms`].
+    fn tenant_retired_ms(&self, _tenant: &str) -> u64 {
+        0
+    }
 }
 
 /// A message of a flow about one of its messages.
@@ -59,7 +64,14 @@ impl Republish {
     ) -> (Report, Vec<Deferred>) {
         let (mut report, mut deferred, mut sent) = (Report::new(items.len()), Vec::new(), Vec::new());
         for (row, item) in items.iter().enumerate() {
+            // A backlog or a redrive can outlast a tenant, and must not reach the next one of that name.
+            let is_retired = |tenant: &str| {
+                !self.is_foreign && self.tenant.is_none() && item.at_ms < publish.tenant_retired_ms(tenant)
+            };
             match self.message(client_id, item) {
+                Ok(message) if tenant::of_topic(final_topic(&message.topic)).is_some_and(is_retired) => {
+                    report.reject(row, "its tenant was removed after the message arrived");
+                }
                 Err(why) => report.reject(row, why),
                 Ok(message) => match self.lane_of(&message).map(Arc::<str>::from) {
                     Some(tenant) if blocked.contains(&tenant) => {

@@ -17,7 +17,9 @@ pub struct Republish {
     topic: Option<TopicTemplate>,
     prefix: String,
     /// The tenant that the flow belongs to. Topics are local to it.
-    tenant: Option<Tenant>,
+    pub(crate) tenant: Option<Tenant>,
+    /// Its messages come from another system, with that system's timestamps.
+    pub(crate) is_foreign: bool,
     /// `None`: the row as JSON, or the payload as it came if nothing else was selected.
     payload: Option<Template>,
     /// `None`: that of the message.
@@ -45,8 +47,16 @@ impl Republish {
             if topic.is_some() { (Some(QoS::AtLeastOnce), Some(false)) } else { (None, None) };
         // Messages are published without waiting for each other, so one lane is enough.
         let batching = Batching::new(256, 1);
-        let mut made =
-            Self { topic, prefix: String::new(), tenant: None, payload: None, qos, retain, batching };
+        let mut made = Self {
+            topic,
+            prefix: String::new(),
+            tenant: None,
+            is_foreign,
+            payload: None,
+            qos,
+            retain,
+            batching,
+        };
         for (name, text) in options {
             let field = format!("with.{name}");
             match (name.as_str(), text.as_str()) {
@@ -153,7 +163,7 @@ impl Republish {
         let (payload, is_unchanged) = self.payload(&item);
         let properties = properties(&item.properties, is_unchanged);
         let (topic, translated) = if let Some(own) = &self.tenant {
-            (valid(own.mount(&topic))?, None)
+            (valid(own.mount(&topic)).map_err(|_| "the topic is too long")?, None)
         } else {
             let target = tenant::of_topic(final_topic(&topic));
             let translated = stamps::translate(&properties, tenant::of_topic(&item.topic), target);

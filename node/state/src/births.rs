@@ -274,9 +274,12 @@ impl BirthRegistry {
 
     /// Drops the births that a flow has read from remote brokers.
     pub(crate) fn remove_remote(&mut self, flow: &str) {
+        self.remove_owner(&remote_owner(flow));
+    }
+
+    pub(crate) fn remove_owner(&mut self, owner: &str) {
         let Some(tables) = &mut self.tables else { return };
-        let owner = remote_owner(flow);
-        while let Some((.., key)) = tables.next_to_evict(&owner).cloned() {
+        while let Some((.., key)) = tables.next_to_evict(owner).cloned() {
             tables.remove(&key);
         }
     }

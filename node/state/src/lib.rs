@@ -128,6 +128,7 @@ pub use limits::DelayedLimit;
 pub use listing::{SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
 pub use machine::State;
 pub use machine::holdings::Counts;
+pub use machine::tenant_registry::TenantItem;
 pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };

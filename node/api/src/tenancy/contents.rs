@@ -5,64 +5,12 @@ use std::sync::Arc;
 use broker::Broker;
 use mqtt::tenant::{self, Tenant};
 use server::Member;
+pub use state::TenantItem as Kind;
 use state::{Settings, SettingsTable, Span, Walked, walk_clients, walk_settings};
 use util::env;
 
 /// Retained topics or delayed messages examined under one lock of the state.
 const SCAN_BATCH: usize = 1_024;
-
-/// Everything that a later tenant of the same name would inherit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    ApiKey,
-    Flow,
-    Client,
-    User,
-    UserQuotas,
-    Group,
-    Stream,
-    Queue,
-    Delayed,
-    Retained,
-    Rule,
-    Ban,
-}
-
-impl Kind {
-    /// In the order of deletion: first what could create more, last what restricts clients.
-    pub const ALL: [Self; 12] = [
-        Self::ApiKey,
-        Self::Flow,
-        Self::Client,
-        Self::User,
-        Self::UserQuotas,
-        Self::Group,
-        Self::Stream,
-        Self::Queue,
-        Self::Delayed,
-        Self::Retained,
-        Self::Rule,
-        Self::Ban,
-    ];
-
-    /// In the singular; an `s` makes the plural.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::ApiKey => "API key",
-            Self::Flow => "flow",
-            Self::Client => "session",
-            Self::User => "user",
-            Self::UserQuotas => "user quota",
-            Self::Group => "group",
-            Self::Stream => "stream",
-            Self::Queue => "work queue",
-            Self::Delayed => "delayed message",
-            Self::Retained => "retained message",
-            Self::Rule => "ACL rule",
-            Self::Ban => "ban",
-        }
-    }
-}
 
 /// Receives the key of an item, and returns whether to continue.
 type Visitor<'a> = &'a mut dyn FnMut(&str) -> bool;

@@ -37,7 +37,7 @@ impl Acl {
             Change::Ban { banned: Banned::Network(network), .. } => {
                 close_matching(clients.within(network), banned, |conn| is_from(conn, network));
             }
-            Change::RemoveTenant { tenant } => {
+            Change::RemoveTenant { tenant, .. } => {
                 // No index leads from a tenant to its connections, and `apply` must not scan them all.
                 let (node, tenant) = (self.node.clone(), tenant.clone());
                 env::spawn_on(&self.node.runtime, async move {

@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use session::{Cause, Conn, Ended};
 use util::env;
 
+use crate::tenants::Departed;
+
 /// How many events a node remembers, those of refused log-ins counted apart: unauthenticated clients cause them.
 const EVENTS_MAX: usize = 2_000;
 /// How long the client ids of remembered events may be in all, bytes.
@@ -140,6 +142,15 @@ impl ClientLog {
     pub(crate) fn refused(&self, client: &str, address: Option<SocketAddr>, why: &'static str) {
         let event = ClientEvent { at_ms: env::wall_ms(), what: Happened::Refused { address, why } };
         self.refusals.lock().add(client.into(), event);
+    }
+
+    pub(super) fn forget(&self, departed: &Departed) {
+        let Self { events, refusals } = self;
+        for log in [events, refusals] {
+            let Events { events, ids_bytes } = &mut *log.lock();
+            events.retain(|(client, _)| !departed.owns(client));
+            *ids_bytes = events.iter().map(|(client, _)| client.len()).sum();
+        }
     }
 
     /// The last events of a client, the newest first.

@@ -20,6 +20,7 @@ use self::audit::{Refusal, Refusals};
 use self::client_log::ClientLog;
 use self::deliveries::DeliveryReporter;
 use self::publish_timer::PublishTimer;
+use crate::tenants::Departed;
 
 /// Everything that records what clients do. Only the tap can affect a client.
 #[derive(Default)]
@@ -33,6 +34,12 @@ pub struct Observers {
 }
 
 impl Observers {
+    pub(crate) fn forget(&self, departed: &Departed) {
+        // No `..`: see the tenant registry. The audit log is the operator's.
+        let Self { client_log, refusals: _, publish_timer: _, delivery_interest: _, tap: _ } = self;
+        client_log.forget(departed);
+    }
+
     /// How long clients of this node wait for the acknowledgement of a publish: a sample.
     pub fn publish_times(&self) -> &util::durations::Durations {
         self.publish_timer.took()

@@ -23,6 +23,7 @@ use self::rates::RateLimiters;
 use self::subscriptions::CleanCounts;
 use crate::lifecycle::spawn_when_serving;
 use crate::node::LocalNode;
+use crate::tenants::Departed;
 
 const WARNING_INTERVAL_MS: u64 = 10_000;
 /// A tenant counts as being at a quota for so long after a refusal.
@@ -104,10 +105,12 @@ impl QuotaEnforcer {
 
     /// Tenants or quotas have changed, or a snapshot has replaced them.
     pub(crate) fn follow_settings(&self) {
-        let state = self.node.state();
-        let settings = state.settings();
-        self.refusals.lock().retain(|tenant, _| tenant.is_empty() || settings.tenant(tenant).is_some());
-        self.last_refusals.lock().retain(|tenant, _| settings.tenant(tenant).is_some());
-        self.rates.invalidate(settings.has_quotas());
+        let has_quotas = self.node.state().settings().has_quotas();
+        self.rates.invalidate(has_quotas);
+    }
+
+    pub(crate) fn forget(&self, departed: &Departed) {
+        self.refusals.lock().retain(|tenant, _| !departed.contains(tenant));
+        self.last_refusals.lock().retain(|tenant, _| !departed.contains(tenant));
     }
 }

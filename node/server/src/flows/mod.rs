@@ -8,6 +8,7 @@ mod reader;
 mod retained;
 mod session;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use connectors::{Reach, Sealer, Secrets};
 use flows::{FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
-use state::NodeId;
+use state::{Flow, NodeId};
 use tokio::sync::watch;
 use util::env;
 
@@ -141,7 +142,7 @@ async fn follow(
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut changes = broker.node.changes();
-    let mut seen = None;
+    let (mut seen, mut identities) = (None, BTreeMap::new());
     loop {
         changes.mark_unchanged();
         let drain = broker.state().cluster().draining(me);
@@ -154,6 +155,18 @@ async fn follow(
                 (state.settings().schemas().clone(), state.settings().flows(None, usize::MAX))
             };
             flows.set_schemas(schemas);
+            // A snapshot can replace a tenant and its flow in one step. The old flow must end, and its buffer with it.
+            let before = std::mem::replace(&mut identities, tenant_identities(&broker, &all));
+            let is_replaced =
+                |name: &str| before.get(name).is_some_and(|old| identities.get(name) != Some(old));
+            if all.iter().any(|(name, _)| is_replaced(name)) {
+                flows.set(
+                    all.iter()
+                        .filter(|(name, _)| !is_replaced(name))
+                        .map(|(name, flow)| (&**name, &*flow.text)),
+                );
+                flows.settled().await;
+            }
             flows.set(all.iter().map(|(name, flow)| (&**name, &*flow.text)));
             if !flows.settled().await {
                 return;
@@ -167,10 +180,21 @@ async fn follow(
     }
 }
 
+/// The identity of each flow's tenant, by the name of the flow.
+fn tenant_identities(broker: &Broker, flows: &[(Arc<str>, Flow)]) -> BTreeMap<Arc<str>, u64> {
+    let identity =
+        |flow: &str| Some(broker.state().settings().tenant_retired_ms(mqtt::tenant::split_name(flow)?.0));
+    flows.iter().filter_map(|(name, _)| Some((name.clone(), identity(name)?))).collect()
+}
+
 /// Publishes as operators do: through the log, so in order and on every live node.
 struct Publisher(Arc<Broker>);
 
 impl Publish for Publisher {
+    fn tenant_retired_ms(&self, tenant: &str) -> u64 {
+        self.0.state().settings().tenant_retired_ms(tenant)
+    }
+
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
         if self.0.node.is_undeliverable(&message.topic) {
             return Box::pin(std::future::ready(Err(NotPublished::Never(UNDELIVERABLE.to_owned()))));

@@ -33,6 +33,7 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),
+        ("RemoveTenantAt", Command::Settings(Change::RemoveTenant { tenant: tenant(), at_ms: 5 })),
         (
             "SetTenantRules",
             Command::Settings(Change::SetTenantRules { tenant: tenant(), rules, expected: Some(4) }),
@@ -294,7 +295,7 @@ fn settings() -> Samples {
         ),
         ("ScopedGroup", Change::ScopedGroup { name: name(), scope: scope(), change: GroupChange::Remove }),
         ("SetTenant", Change::SetTenant { tenant: tenant(), config }),
-        ("RemoveTenant", Change::RemoveTenant { tenant: tenant() }),
+        ("RemoveTenant", Change::RemoveTenant { tenant: tenant(), at_ms: 0 }),
         ("SetUserQuotas", Change::SetUserQuotas { user: name(), quotas: quotas(30) }),
         ("SetSchema", Change::SetSchema { name: name(), descriptor_set: Arc::from([1, 2]), replace: true }),
         ("RemoveSchema", Change::RemoveSchema { name: name() }),

@@ -82,7 +82,7 @@ commands! {
     [21, 14] since V0_1_THIRD: Settings(Change::ScopedGroup { name, scope, change });
     [21, 15] since V0_2: Settings(Change::SetUsers { users, replace });
     [21, 16] since V0_2: Settings(Change::SetTenant { tenant, config });
-    [21, 17] since V0_2: Settings(Change::RemoveTenant { tenant });
+    [21, 17] since V0_2: Settings(Change::RemoveTenant { tenant; 1 => at_ms since V0_3 });
     [21, 18] since V0_2: Settings(Change::SetUserQuotas { user, quotas });
     [21, 20] since V0_2: Settings(Change::SetSchema { name, descriptor_set, replace });
     [21, 21] since V0_2: Settings(Change::RemoveSchema { name });
@@ -181,6 +181,7 @@ fields! {
         15 => fencing_tokens since V0_3,
         16 => calendar since V0_3,
         17 => downtime_ms since V0_3,
+        18 => retired_tenants since V0_3,
     }
     GroupCursor {}
     History {}

@@ -3,6 +3,7 @@
 pub(crate) mod holdings;
 mod queries;
 mod restore;
+pub(crate) mod tenant_registry;
 
 use std::sync::Arc;
 
@@ -386,6 +387,11 @@ impl State {
             sessions.track_user(user, !quotas.is_unlimited());
         }
         follow_groups(cluster, routing, sessions, queues, cx);
+        if let Change::RemoveTenant { tenant, at_ms } = change
+            && self.cluster.has_tenant_registry()
+        {
+            self.forget_tenant(tenant, *at_ms);
+        }
         if let Change::RemoveFlow { name } = change {
             self.flow_handler(cx).remove_flow_queue(name);
         }

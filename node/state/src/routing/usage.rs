@@ -43,6 +43,15 @@ impl QueuedBytes {
         })
     }
 
+    /// Also makes the corrections in flight stale, which could bring an entry back.
+    pub(crate) fn remove_if(&mut self, is_removed: impl Fn(QuotaKey<'_>) -> bool) {
+        let removed = self.iter().filter(|(key, _)| is_removed(*key));
+        for (scope, name) in removed.map(|(key, _)| (key.scope, key.name.to_owned())).collect::<Vec<_>>() {
+            self.by_name[scope as usize].remove(&name);
+        }
+        self.version += 1;
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.by_name.iter().all(|table| table.len() == 0)
     }

@@ -147,6 +147,7 @@ impl Loader {
             fencing_tokens,
             calendar,
             downtime_ms,
+            retired_tenants,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -163,6 +164,7 @@ impl Loader {
         cluster.rebalance = rebalance;
         cluster.publish_rates = publish_rates;
         cluster.births.revision = births_revision;
+        cluster.settings.tenants.retired = retired_tenants;
         cluster.settings.flows.restore_revision(flows_revision);
         for (epoch_id, pressure) in pressures {
             cluster.set_pressure(epoch_id, pressure);

@@ -70,7 +70,10 @@ fn a_backup_keeps_tenants_their_quotas_and_the_limits_of_their_keys() {
         (Change::SetTenant { tenant: tenant.clone(), config }, Outcome::Ok),
         (Change::SetUserQuotas { user: "$tenant/acme/ann".into(), quotas }, Outcome::Ok),
         (key, Outcome::Ok),
-        (Change::RemoveTenant { tenant: tenant.clone() }, Outcome::Unchanged(crate::Unchanged::Conflict)),
+        (
+            Change::RemoveTenant { tenant: tenant.clone(), at_ms: 0 },
+            Outcome::Unchanged(crate::Unchanged::Conflict),
+        ),
     ] {
         assert_eq!(rig.run(1, Command::Settings(change)), outcome);
     }

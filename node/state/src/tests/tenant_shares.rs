@@ -4,6 +4,7 @@ use super::dedup::{publish, with_id};
 use super::store::restored;
 use super::*;
 use crate::limits::{DEDUP_BUDGET_DIVISOR, DEDUP_ID_BYTES, DelayedLimits, DelayedQuota};
+use crate::release::V0_2;
 
 const LIMIT: u32 = 400;
 
@@ -31,7 +32,7 @@ impl Via {
 }
 
 /// Two tenants, and a stream that deduplicates the messages of both.
-pub(super) fn rig(level: u32) -> Rig {
+fn rig(level: u32) -> Rig {
     let mut rig = Rig::at(level);
     rig.up_with(1, NodeLimits { retained_messages: LIMIT, ..NodeLimits::default() });
     rig.set_tenant("greedy", TenantConfig::default());
@@ -45,7 +46,7 @@ pub(super) fn rig(level: u32) -> Rig {
     rig
 }
 
-pub(super) fn recorded(rig: &Rig) -> u64 {
+fn recorded(rig: &Rig) -> u64 {
     rig.state.streams().get("all").expect("the stream").size().messages
 }
 
@@ -95,5 +96,20 @@ fn a_tenant_evicts_only_its_own_message_ids() {
             }
         }
         assert_eq!(recorded(&rig), 1_100, "{via:?}");
+    }
+}
+
+#[test]
+fn a_new_tenant_does_not_inherit_message_ids() {
+    let mut rig = rig(FEATURE_LEVEL);
+    for generation in 1..=3 {
+        for (user, message) in Via::ALL.repeat(2).into_iter().map(|via| via.message("$tenant/calm/", 0, 1)) {
+            rig.run(1, publish(&user, message));
+        }
+        assert_eq!(recorded(&rig), 3 * generation);
+        let tenant = "calm".parse().expect("a name");
+        rig.run(1, Command::Settings(Change::RemoveTenant { tenant, at_ms: 1 }));
+        rig.state = restored(&rig.state);
+        rig.set_tenant("calm", TenantConfig::default());
     }
 }

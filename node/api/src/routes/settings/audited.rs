@@ -6,6 +6,8 @@ use auth::{PasswordHash, Rules};
 use serde_json::{Value, json};
 use state::Change;
 
+use crate::tenants::Quotas;
+
 /// `rules` and `revision`: the ACL in force, which a new one is compared with.
 pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
     match change {
@@ -46,14 +48,16 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
             describe(&change.clone().of(name.clone(), None), rules, revision)
         }
         Change::SetTenant { tenant, config } => {
-            json!({ "name": tenant, "quotas": config.quotas, "user_quotas": config.user_quotas })
+            json!({ "name": tenant, "quotas": Quotas::from(config.quotas), "user_quotas": Quotas::from(config.user_quotas) })
         }
         Change::SetSchema { name, descriptor_set, .. } => {
             json!({ "name": name, "bytes": descriptor_set.len() })
         }
-        Change::SetTenantRules { tenant, rules, .. } => json!({ "tenant": tenant, "rules": rules.0.len() }),
-        Change::RemoveTenant { tenant } => json!(tenant),
-        Change::SetUserQuotas { user, quotas } => json!({ "name": user, "quotas": quotas }),
+        Change::SetTenantRules { tenant, rules, .. } => {
+            json!({ "tenant": tenant, "rules": rules.0.iter().map(auth::Rule::local_text).collect::<Vec<_>>() })
+        }
+        Change::RemoveTenant { tenant, .. } => json!(tenant),
+        Change::SetUserQuotas { user, quotas } => json!({ "name": user, "quotas": Quotas::from(*quotas) }),
     }
 }
 

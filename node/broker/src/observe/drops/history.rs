@@ -8,6 +8,7 @@ use state::DropReason;
 use state::shared::key_of;
 
 use super::{Discarded, DropStage};
+use crate::tenants::Departed;
 
 /// Threads that drop messages for different clients rarely contend.
 const SHARDS: usize = 16;
@@ -124,6 +125,15 @@ impl History {
     pub(super) fn add(&self, discarded: &Discarded<'_>, now_ms: u64) {
         if !discarded.client.is_empty() {
             self.shard(discarded.client).lock().add(discarded, now_ms);
+        }
+    }
+
+    pub(super) fn forget(&self, departed: &Departed) {
+        for shard in &self.0 {
+            let Shard { young, old, .. } = &mut *shard.lock();
+            for generation in [young, old] {
+                generation.retain(|client, _| !departed.owns(client));
+            }
         }
     }
 

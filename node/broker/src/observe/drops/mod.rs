@@ -17,6 +17,7 @@ pub use self::history::DropSummary;
 use self::history::History;
 use self::report::Reporter;
 use super::trace::Tracer;
+use crate::tenants::Departed;
 
 /// Where on its way a message was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,6 +169,10 @@ impl Drops {
     /// Messages that full replicated queues have lost in the whole cluster, while this process ran.
     pub fn queue_overflows(&self) -> u64 {
         self.queue_overflows.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn forget(&self, departed: &Departed) {
+        self.history.forget(departed);
     }
 
     /// The drops of a client id, whether or not it still has a session.

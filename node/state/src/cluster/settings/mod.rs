@@ -149,6 +149,8 @@ pub enum Change {
     },
     RemoveTenant {
         tenant: Tenant,
+        /// The proposer's wall clock; 0 before [`Cluster::has_tenant_registry`](crate::Cluster::has_tenant_registry).
+        at_ms: u64,
     },
     /// As `SetRules`, for a tenant's own rules.
     SetTenantRules {
@@ -251,6 +253,31 @@ impl Settings {
         .into_iter()
     }
 
+    /// The part of the [tenant registry](crate::machine::tenant_registry) that needs private fields.
+    pub(crate) fn forget_tenant(&mut self, tenant: &Tenant, at_ms: u64) {
+        let Self {
+            tenants,
+            // Items.
+            users: _,
+            groups: _,
+            rules: _,
+            bans: _,
+            api_keys: _,
+            flows: _,
+            // Derived from these.
+            local_names: _,
+            shapes: _,
+            credential_bytes: _,
+            revision: _,
+            other_forms: _,
+            ends: _,
+            prefixes: _,
+            // The operator's.
+            schemas: _,
+        } = self;
+        tenants.retire(tenant, at_ms);
+    }
+
     /// A rough estimate of the memory, by the number of items.
     pub(crate) fn heap_bytes(&self) -> usize {
         /// The hash of a key, the reason of a ban, or the patterns of a rule.
@@ -329,12 +356,12 @@ impl Settings {
             Change::RemoveSchema { name } => self.remove_schema(name)?,
             Change::SetTenant { tenant, config } => return self.tenants.set(tenant, *config),
             // A key must never outlive its tenant: it would be valid for the next one of that name.
-            Change::RemoveTenant { tenant }
+            Change::RemoveTenant { tenant, .. }
                 if self.api_keys.sorted().any(|(_, key)| key.tenant.as_ref() == Some(tenant)) =>
             {
                 return Err(Unchanged::Conflict);
             }
-            Change::RemoveTenant { tenant } => self.tenants.remove(tenant)?,
+            Change::RemoveTenant { tenant, .. } => self.tenants.remove(tenant)?,
             Change::SetTenantRules { tenant, rules, expected } => {
                 self.tenants.set_rules(tenant, rules, *expected)?
             }

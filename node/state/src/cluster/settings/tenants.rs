@@ -1,6 +1,6 @@
 //! The declared tenants, their own ACL rules, and the quotas of tenants and users.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use auth::Rules;
@@ -11,6 +11,7 @@ use super::Settings;
 use crate::cow::CowMap;
 use crate::limits::{TENANTS_MAX, USER_QUOTAS_MAX};
 use crate::outcome::Unchanged;
+use crate::sharing::key_of;
 use crate::{QuotaKey, QuotaScope, Quotas, Resource};
 
 /// The memory of a typical rule.
@@ -32,6 +33,8 @@ pub(crate) struct Tenants {
     pub(crate) declared: CowMap<TenantConfig>,
     /// By global user name. The user need not be one of the cluster's.
     pub(crate) user_quotas: CowMap<Quotas>,
+    /// See [`Settings::tenant_retired_ms`]. By the hash of the name, so that the name itself is gone.
+    pub(crate) retired: Arc<BTreeMap<u64, u64>>,
     pub(crate) rules: Arc<TenantRules>,
     /// The sum of their lengths.
     rule_count: usize,
@@ -96,6 +99,20 @@ impl Tenants {
         Ok(())
     }
 
+    /// Records a removal. Beyond twice [`TENANTS_MAX`] names, the oldest that is not in use is forgotten.
+    pub(crate) fn retire(&mut self, tenant: &Tenant, at_ms: u64) {
+        let retired = Arc::make_mut(&mut self.retired);
+        let last_ms = retired.entry(key_of(tenant.name())).or_default();
+        *last_ms = at_ms.max(last_ms.saturating_add(1));
+        if retired.len() > 2 * TENANTS_MAX {
+            let in_use: BTreeSet<u64> = self.declared.sorted().map(|(name, _)| key_of(name)).collect();
+            let unused = retired.iter().filter(|(name, _)| !in_use.contains(name));
+            if let Some((&oldest, _)) = unused.min_by_key(|(_, at_ms)| **at_ms) {
+                retired.remove(&oldest);
+            }
+        }
+    }
+
     pub(super) fn set_rules(
         &mut self,
         tenant: &Tenant,
@@ -153,6 +170,12 @@ impl Settings {
             }
             _ => self.rules.clone(),
         }
+    }
+
+    /// When the previous tenant of this name was removed, as a Unix time; 0 if there was none. It grows with every removal,
+    /// so together with the name it identifies a tenant.
+    pub fn tenant_retired_ms(&self, name: &str) -> u64 {
+        self.tenants.retired.get(&key_of(name)).copied().unwrap_or(0)
     }
 
     pub fn tenant_count(&self) -> usize {

@@ -211,6 +211,8 @@ pub(crate) struct Globals {
     pub calendar: Calendar,
     #[serde(skip)]
     pub downtime_ms: u64,
+    #[serde(skip)]
+    pub retired_tenants: Arc<BTreeMap<u64, u64>>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -44,6 +44,8 @@ pub(super) struct Scope<'a> {
     of_client: Option<&'a str>,
     /// The tenant that holds the ID. It follows from the input of the digest, so an ID always has the same owner.
     tenant: Option<&'a str>,
+    /// Keeps its IDs apart from those of an earlier tenant of that name, in a sink that has outlived that one.
+    retired_ms: u64,
 }
 
 impl<'a> Scope<'a> {
@@ -60,14 +62,15 @@ impl<'a> Scope<'a> {
             None if publisher.is_empty() || publisher.starts_with(CONSUMER_PREFIX) => tenant::of_topic(topic),
             None => of_client,
         };
-        Self { user, of_client, tenant }
+        let retired_ms = tenant.map_or(0, |tenant| cluster.settings.tenant_retired_ms(tenant));
+        Self { user, of_client, tenant, retired_ms }
     }
 }
 
 impl ScopedId {
     /// The client ID is not part of the scope, because a retry may come from a new one.
     pub(super) fn of(message: &Publication<'_>, scope: Scope<'_>) -> Option<Self> {
-        let Scope { user, of_client, tenant } = scope;
+        let Scope { user, of_client, tenant, retired_ms } = scope;
         let id = message_id(message.properties)?.as_bytes();
         let Publication { topic, payload, publisher, .. } = *message;
         let (kind, name, topic, payload) = match user {
@@ -85,7 +88,10 @@ impl ScopedId {
             let tenant = u64::from(u32::from_le_bytes(hash(&[tenant.as_bytes()])));
             TENANT_MARK | tenant << OWN_BITS | legacy_owner >> (u64::BITS - OWN_BITS)
         });
-        let digest = hash(&[kind, name, topic.as_bytes(), payload, id]);
+        let mut digest: Digest = hash(&[kind, name, topic.as_bytes(), payload, id]);
+        if retired_ms > 0 {
+            digest = hash(&[&digest, &retired_ms.to_le_bytes()]);
+        }
         Some(Self { owner, legacy_owner, digest })
     }
 }
