@@ -108,6 +108,7 @@ mod takeover;
 mod telemetry;
 mod tenant_admin;
 mod tenant_features;
+mod tenant_hosting;
 mod tenant_identity;
 mod this_machine;
 mod tls;
