@@ -38,6 +38,9 @@ pub struct Args {
     /// Run this workload instead, in the form that is printed for a failure.
     #[arg(long, conflicts_with_all = ["seed", "search_seconds", "write"])]
     workload: Option<Workload>,
+    /// Always put the greedy user and the bystander in two tenants. By default, only some workloads do.
+    #[arg(long)]
+    tenants: bool,
     /// Workloads per seed. Each after the first pushes the most straining one further.
     #[arg(long, default_value_t = 3, value_parser = at_least(1))]
     trials: usize,
@@ -95,13 +98,14 @@ impl Args {
     /// The first workload of a seed that violates an oracle, otherwise the most straining one.
     fn search(&self, seed: u64) -> io::Result<(Workload, Outcome)> {
         let (rng, name) = (&mut Rng::new(seed, 0), format!("seed-{seed}"));
-        let mut workload = self.workload.clone().unwrap_or_else(|| Workload::draw(rng));
+        let place = |workload: Workload| if self.tenants { workload.in_tenants() } else { workload };
+        let mut workload = place(self.workload.clone().unwrap_or_else(|| Workload::draw(rng)));
         let mut outcome = self.trial(&workload, &name)?;
         for _ in 1..if self.workload.is_some() { 1 } else { self.trials } {
             if !self.violated(&outcome).is_empty() {
                 break;
             }
-            let pushed = workload.pushed(rng);
+            let pushed = place(workload.pushed(rng));
             let next = self.trial(&pushed, &name)?;
             if next.strain() > outcome.strain() || !self.violated(&next).is_empty() {
                 (workload, outcome) = (pushed, next);

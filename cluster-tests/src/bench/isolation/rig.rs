@@ -52,7 +52,6 @@ impl Rig {
         for filter in ["#", "$presence/#"] {
             rig.site().command(&["rules", "add", &format!("allow user * any {filter}")])?;
         }
-        rig.site().add_users(&[bystander::USER.into()], "")?;
         Ok(rig)
     }
 
@@ -66,6 +65,7 @@ impl Rig {
             leader_transports: cluster.transports(leader),
             spare: cluster.container(spare),
             scale: self.scale,
+            tenant: None,
         }
     }
 
@@ -81,8 +81,14 @@ impl Rig {
     pub fn run(&mut self, workload: &Workload, length: Duration) -> io::Result<Outcome> {
         let (site, cluster, first_term) = (self.site(), &self.cluster, self.term());
         let idle_bytes = self.roles.map(|i| anonymous_bytes(cluster.pid(i)));
-        greedy::prepare(site, workload)?;
-        let bystander = Bystander::start(site)?;
+        let has_tenants = workload.has("tenant", "yes");
+        let within = |tenant| if has_tenants { site.add_tenant(tenant) } else { Ok(site) };
+        let calm = within("calm")?;
+        calm.add_users(&[bystander::USER.into()])?;
+        greedy::prepare(within(greedy::TENANT)?, workload)?;
+        let bystander = Bystander::start(calm)?;
+        let keys =
+            if has_tenants { greedy::add_keys(site).into_iter().map(Some).collect() } else { vec![None] };
         let monitors = self.roles.map(|i| monitor::watch(cluster.pid(i), cluster.api(i)));
         let is_disk_slow = workload.has("spare_disk", "slow");
         site.spare.throttle_writes(is_disk_slow.then_some(SLOW_DISK_IOPS)).map_err(io::Error::other)?;
@@ -94,9 +100,11 @@ impl Rig {
             let mut threads = Vec::new();
             for (index, crowd) in workload.0.iter().enumerate() {
                 threads.push(scope.spawn(move || crowd::run(site, crowd, index, schedule)));
-                if crowd.choice("api") != "none" {
+                for key in keys.iter().filter(|_| crowd.choice("api") != "none") {
                     threads.push(
-                        scope.spawn(move || Ok(greedy::call_api(site, workload, crowd, schedule.at(1.0)))),
+                        scope.spawn(move || {
+                            Ok(greedy::call_api(site, key.as_deref(), crowd, schedule.at(1.0)))
+                        }),
                     );
                 }
             }

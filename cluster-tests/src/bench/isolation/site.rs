@@ -27,6 +27,8 @@ pub struct Site<'a> {
     /// The other follower, which has no clients.
     pub spare: &'a Container,
     pub scale: f64,
+    /// The tenant that commands and requests are confined to.
+    pub tenant: Option<&'static str>,
 }
 
 /// The options of a user's client, with a clean session.
@@ -39,9 +41,17 @@ impl Site<'_> {
         (count as f64 * self.scale).ceil() as usize
     }
 
+    /// Declares a tenant, and returns the site within it.
+    pub fn add_tenant(self, name: &'static str) -> io::Result<Self> {
+        self.command(&["tenants", "add", name])?;
+        Ok(Self { tenant: Some(name), ..self })
+    }
+
     /// Runs a `rookery` command.
     pub fn command(&self, args: &[&str]) -> io::Result<()> {
-        let output = cli::run_json(self.api, args, "");
+        let scope = self.tenant.into_iter().flat_map(|tenant| ["--tenant", tenant]);
+        let args: Vec<&str> = args.iter().copied().chain(scope).collect();
+        let output = cli::run_json(self.api, &args, "");
         if output.code == Some(0) {
             return Ok(());
         }
@@ -49,7 +59,8 @@ impl Site<'_> {
     }
 
     /// The hash is a salted SHA in mosquitto's format: Argon2 would turn the run into a benchmark of logins.
-    pub fn add_users(&self, names: &[String], query: &str) -> io::Result<()> {
+    pub fn add_users(&self, names: &[String]) -> io::Result<()> {
+        let query = self.tenant.map(|tenant| format!("?tenant={tenant}")).unwrap_or_default();
         let hash = digest(&SHA512, format!("{PASSWORD}{SALT}").as_bytes());
         let hash = format!("$6${}${}", STANDARD.encode(SALT), STANDARD.encode(hash));
         let users: Vec<_> = names.iter().map(|name| json!({ "name": name, "password_hash": hash })).collect();

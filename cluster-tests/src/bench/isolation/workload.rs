@@ -88,7 +88,11 @@ const DIMENSIONS: &[Dimension] = &[
     Dimension::new("pace", 25, &["flood", "steady", "once"]),
     Dimension::new("churn", 20, &["none", "resubscribe", "unsubscribe", "ping", "reconnect", "takeover"]),
     Dimension::new("leave", 45, &["never", "reset", "half", "disconnect", "will", "shutdown"]),
-    Dimension::new("api", 12, &["none", "publish", "clients", "subscriptions", "retained", "users", "bans"]),
+    Dimension::new(
+        "api",
+        12,
+        &["none", "publish", "clients", "subscriptions", "retained", "users", "bans", "rules"],
+    ),
     // These apply to the whole workload if any crowd has them.
     Dimension::new("tenant", 15, &["no", "yes"]),
     Dimension::new("spare_disk", 4, &["normal", "slow"]),
@@ -139,6 +143,12 @@ impl Workload {
                 return workload;
             }
         }
+    }
+
+    /// The same, with the greedy user and the bystander in a tenant each.
+    pub fn in_tenants(mut self) -> Self {
+        self.0[0].0[position("tenant").expect("a dimension")] = 1;
+        self
     }
 
     /// Whether any crowd has this choice.
