@@ -24,6 +24,8 @@ import quotes
 
 HERE = Path(__file__).parent
 CHECKOUT = HERE.parents[1]
+# These run a second time, unchanged, within a tenant.
+TENANT_PAGES = [CHECKOUT / f"docs/how-to/{name}.md" for name in ("messages", "messaging", "streams-and-queues", "flows")]
 
 
 playing: set[subprocess.Popen[str]] = set()
@@ -51,7 +53,7 @@ def main() -> None:
         if report["skip"] and not _may_skip(path, page.Skip(*report["skip"])):
             problems.append((path, 1, "CI must not skip this page"))
         if report["commands"]:
-            print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}", flush=True)
+            print(f"{elapsed_s:5.1f} s  {report['commands']:3} commands  {_name(path)}{report['variant']}", flush=True)
         if report["failure"]:
             line, what, printed = report["failure"]
             print(f"{_name(path)}:{line}: {what}\n--- printed last\n{printed}\n---", flush=True)
@@ -83,16 +85,21 @@ def _play_all(pages: list[Path], binary: str) -> Iterator[tuple[Path, dict[str, 
     alone = [path for path in pages if kubernetes.is_needed(page.steps(path))]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         yield from pool.map(lambda path: _play(path, binary), [path for path in pages if path not in alone])
+        yield from pool.map(lambda path: _play(path, binary, in_tenant=True), set(pages) & set(TENANT_PAGES))
     yield from (_play(path, binary) for path in alone)
 
 
-def _play(path: Path, binary: str) -> tuple[Path, dict[str, Any], float]:
+def _play(path: Path, binary: str, in_tenant: bool = False) -> tuple[Path, dict[str, Any], float]:
     begin = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="rookery-docs-") as folder:
+    with tempfile.TemporaryDirectory(prefix="rookery-docs-") as folder, tempfile.TemporaryDirectory() as links:
         # Without root, become root in a user namespace.
         user = [] if os.geteuid() == 0 else ["--map-root-user"]
         namespaces = [*user, "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
         tools: list[str | Path] = [binary, *(HERE / "bin").iterdir()]
+        if in_tenant:
+            itself = Path(links, "rookery-itself")
+            itself.symlink_to(binary)
+            tools[:1] = [HERE / "tenant/rookery", HERE / "tenant/curl", itself]
         process = subprocess.Popen(
             ["unshare", *namespaces, sys.executable, HERE / "play.py", path, folder, *tools],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
@@ -104,6 +111,7 @@ def _play(path: Path, binary: str) -> tuple[Path, dict[str, Any], float]:
         report = {"commands": 0, "not_run": [], "skip": None, "failure": (0, "the test runner failed", errors)}
     else:
         report = json.loads(said)
+    report["variant"] = " (in a tenant)" if in_tenant else ""
     return path, report, time.monotonic() - begin
 
 
