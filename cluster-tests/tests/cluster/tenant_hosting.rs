@@ -1,7 +1,7 @@
 //! Tenants of a hosted service: they manage themselves, share flows, and leave without a trace.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::http;
@@ -294,4 +294,23 @@ fn a_shared_flow_answers_within_the_tenant_and_not_to_its_successor() {
     let mut successor = ask("new");
     root.call("POST flows/echo/resume", &Value::Null);
     assert_eq!(next(&mut successor), "plant/valve new");
+}
+
+#[test]
+fn a_tenants_flow_keeps_to_its_rate_and_drains_at_its_backlog_quota() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let root = Admin::operator(&cluster);
+    let acme = root.add_tenant("acme", &json!({ "backlog_bytes": 10_000 }));
+    acme.call("PUT streams/out", &json!({ "filters": ["out"] }));
+    let flow =
+        json!({ "sql": "SELECT qos FROM \"in\"", "to": "topic:out", "guarantee": "cluster", "paused": true });
+    acme.call("PUT flows/copy", &flow);
+    let mut client = acme.client(Options::v5("device"), "out");
+    let queued = (0..200).position(|_| client.publish("in", [0; 100], 1).expect("PUBACK") == QUOTA_EXCEEDED);
+
+    root.call("PUT tenants/acme", &json!({ "quotas": { "backlog_bytes": 9_000, "publish_rate": 20 } }));
+    let resumed = Instant::now();
+    acme.call("POST flows/copy/resume", &Value::Null);
+    client.texts(queued.expect("a refusal"), SOON).expect("every message");
+    assert!(resumed.elapsed() > Duration::from_secs(1), "{queued:?} messages");
 }

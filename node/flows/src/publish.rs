@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,6 +10,7 @@ use connectors::{HOPS_MAX, Item, Provenance, Report, final_topic};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use mqtt::{Message, QoS, tenant};
 use serde_json::json;
+use util::env;
 
 use super::flow::Flow;
 use super::worker::{Deferred, Failure};
@@ -16,6 +18,9 @@ use super::{Arrival, Id, Republish, split_name};
 
 pub(crate) const TOO_MANY_HOPS: &str =
     "hop limit reached: this message has passed through 8 flows, which may form a loop";
+
+/// After this, the rest of a throttled batch stays pending: an interrupted batch would be sent twice.
+const THROTTLED_BATCH_MAX: Duration = Duration::from_millis(100);
 
 /// Why a message was not published.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +38,11 @@ pub trait Publish: Send + Sync {
     /// Publishes a message after those of earlier calls, whichever future is polled first. Completes when a client would
     /// get its acknowledgement.
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>>;
+
+    /// Waits until the tenant's rate quota admits a message.
+    fn throttle<'a>(&'a self, _tenant: &'a str) -> BoxFuture<'a, ()> {
+        async {}.boxed()
+    }
 
     /// See [`state::Settings::tenant_retired_ms`].
     fn tenant_retired_ms(&self, _tenant: &str) -> u64 {
@@ -63,7 +73,14 @@ impl Republish {
         blocked: &BTreeSet<Arc<str>>,
     ) -> (Report, Vec<Deferred>) {
         let (mut report, mut deferred, mut sent) = (Report::new(items.len()), Vec::new(), Vec::new());
+        let began = env::now();
         for (row, item) in items.iter().enumerate() {
+            if let Some(own) = &self.tenant {
+                if env::now() > began + THROTTLED_BATCH_MAX {
+                    break;
+                }
+                publish.throttle(own.name()).await;
+            }
             // A backlog or a redrive can outlast a tenant, and must not reach the next one of that name.
             let is_retired = |tenant: &str| {
                 !self.is_foreign && self.tenant.is_none() && item.at_ms < publish.tenant_retired_ms(tenant)
@@ -94,6 +111,8 @@ impl Republish {
                 }
             }
         }
+        // Otherwise they would overtake the rows that the outage has left pending.
+        deferred.retain(|_| report.outage.is_none());
         deferred.sort_unstable_by_key(|deferred| deferred.row);
         (report, deferred)
     }

@@ -66,6 +66,11 @@ impl Evaluator {
         if evaluated.bytes() <= OVERSIZED_BYTES {
             return (evaluated, None);
         }
+        if plan.tenant.is_some() {
+            // At its quota, a tenant could hold the permits indefinitely.
+            let why = format!("in a tenant's flow, the rows of one message may take {OVERSIZED_BYTES} bytes");
+            return (Evaluated::Failed(why), None);
+        }
         if let Ok(permit) = self.oversized.clone().try_acquire_owned() {
             return (evaluated, Some(permit));
         }

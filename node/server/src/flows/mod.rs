@@ -191,6 +191,10 @@ fn tenant_identities(broker: &Broker, flows: &[(Arc<str>, Flow)]) -> BTreeMap<Ar
 struct Publisher(Arc<Broker>);
 
 impl Publish for Publisher {
+    fn throttle<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.0.quotas.throttle(tenant))
+    }
+
     fn tenant_retired_ms(&self, tenant: &str) -> u64 {
         self.0.state().settings().tenant_retired_ms(tenant)
     }

@@ -12,12 +12,15 @@ use crate::routing::index::Matches;
 use crate::routing::shared::group::Group;
 use crate::routing::subscribers::Subscribers;
 use crate::routing::usage::BacklogUsage;
-use crate::{QuotaKey, QuotaRefusal, QuotaScope, Resource, RoutingView, Size};
+use crate::{CONSUMER_PREFIX, QuotaKey, QuotaRefusal, QuotaScope, Resource, RoutingView, Size};
 
 /// A connected consumer with no more than this in its queue keeps up, and gets messages even at the quota.
 const IN_FLIGHT_BYTES: u64 = 16 << 10;
 /// Wills and presence events cannot be refused. They are stored until a tenant holds this many times its quota.
 const UNREFUSABLE_FACTOR: u64 = 2;
+
+/// A tenant's flow may publish up to this many times the quota. Its own queue may have filled that, and must drain.
+const OWN_FLOW_FACTOR: u64 = 2;
 
 /// How far a consumer is behind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,6 +83,11 @@ impl Demands {
             tally.add_group(group);
         }
         tally.add_sinks(sinks);
+        if let Some((own, _)) = message.publisher.strip_prefix(CONSUMER_PREFIX).and_then(tenant::split_name)
+            && let Some(demand) = tally.by_key.get_mut(&(QuotaScope::Tenant, own.into()))
+        {
+            demand.limit = demand.limit.saturating_mul(OWN_FLOW_FACTOR);
+        }
         Self { copy_bytes: Size::of(message.size_bytes()).on_disk(), by_key: tally.by_key }
     }
 
