@@ -60,6 +60,7 @@ test('a tenant is added, limited, used with its own key and removed', async () =
     'Messages',
     'Streams',
     'Queues',
+    'Flows',
     'Access',
   ]);
   // A request that the key may not make would be among the faults.

@@ -29,7 +29,7 @@ const addresses: Record<string, string> = {
 };
 
 /** The sections that a caller who is limited to a tenant can use. Its overview is the page of that tenant. */
-const tenantSections = ['clients', 'messages', 'streams', 'queues', 'access'];
+const tenantSections = ['clients', 'messages', 'streams', 'queues', 'flows', 'access'];
 
 /** In the order of the menu; their names are those of their texts. */
 const names = [

@@ -16,9 +16,7 @@
   type Part = keyof typeof all;
   const parts = $derived(
     (Object.keys(all) as Part[]).filter((part) =>
-      part === 'rules' || part === 'keys'
-        ? session.mayInCluster('admin')
-        : session.may(part === 'groups' ? 'operator' : 'admin'),
+      part === 'keys' ? session.mayInCluster('admin') : session.may(part === 'groups' ? 'operator' : 'admin'),
     ),
   );
   const shown = $derived(parts.find((part) => part === route.parts[1]) ?? parts[0]);

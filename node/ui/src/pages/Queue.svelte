@@ -28,7 +28,7 @@
     return info;
   }, 2000);
   /** The queue of a flow is configured and removed with its flow. */
-  const isDeclared = !name.startsWith('flow:');
+  const isDeclared = !name.includes('flow:');
   const mayPurge = $derived(session.may(isDeclared ? 'operator' : 'admin'));
   const tab = $derived(session.may('operator') ? route.query.get('tab') : null);
   const showsJobs = $derived(tab === 'jobs');

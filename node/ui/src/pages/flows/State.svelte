@@ -11,6 +11,8 @@
   const common = $derived(language.texts.common);
   const paused = $derived(Boolean(details.definition.paused));
   const state = $derived(health(details.status, paused));
+  /** It is within the flow's tenant, if any. */
+  const queue = $derived(details.name.replace(/[^/]+$/, 'flow:$&'));
   type Row = Details['nodes'][number];
 </script>
 
@@ -23,7 +25,7 @@
       {#each troubles(status) as trouble (trouble)}<p>{trouble}</p>{/each}
       {#if status.dead_letters}
         <p>
-          <a href={href(['queues', `flow:${details.name}`], { tab: 'dead-letters' })}>
+          <a href={href(['queues', queue], { tab: 'dead-letters' })}>
             {t.deadLettersKept(number(status.dead_letters))}
           </a>
         </p>

@@ -104,7 +104,7 @@ const texts: typeof en = {
     ],
     flow_dead_letters: ({ subject, value }) => [
       `数据流 ${subject} 有 ${value} 条死信`,
-      `用 \`rookery queue dead ls flow:${subject}\` 查看原因，然后将其重新入队或清除`,
+      `用 \`rookery queue dead ls ${subject?.replace(/[^/]+$/, 'flow:$&')}\` 查看原因，然后将其重新入队或清除`,
     ],
     queue_dead_letters: ({ subject, value }) => [
       `工作队列 ${subject} 有 ${value} 条死信`,
@@ -112,7 +112,7 @@ const texts: typeof en = {
     ],
     queue_full: ({ subject, value }) => [
       `工作队列 ${subject} 已达到其上限的 ${Math.round(value ?? 0)}%`,
-      subject?.startsWith('flow:')
+      subject?.includes('flow:')
         ? '队列已满时会拒绝发布：请修复数据流的目标，或调高 flows.buffer_bytes'
         : '队列已满时会拒绝发布：请增加消费者、清除死信，或调高其上限',
     ],
