@@ -124,6 +124,11 @@ pub fn claimed_len(buf: &[u8]) -> usize {
     (u32_at(buf, 0) as usize).saturating_add(HEADER_LEN)
 }
 
+/// As [`claimed_len`], for the group.
+pub fn claimed_group(buf: &[u8]) -> u64 {
+    u64_at(buf, 9)
+}
+
 /// The record at the start of `buf`; `None` if there is none, or it is incomplete or damaged.
 pub fn parse(buf: &[u8], segment: u32) -> Option<Raw<'_>> {
     let header = buf.get(..HEADER_LEN)?;
@@ -134,7 +139,7 @@ pub fn parse(buf: &[u8], segment: u32) -> Option<Raw<'_>> {
     }
     Some(Raw {
         kind,
-        group: u64_at(header, 9),
+        group: claimed_group(header),
         ends_group: header[8] & GROUP_END != 0,
         index: u64_at(header, 17),
         payload,

@@ -5,6 +5,7 @@
 //! ```
 
 use std::fs::File;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -145,7 +146,9 @@ pub fn scan_bytes(
     // was complete once.
     let broken = if progress.group_whole { progress.group + 1 } else { progress.group };
     let rest = &bytes[at..];
-    if let Some(offset) = later_group(rest, number, broken) {
+    // Groups are numbered consecutively, and each has a record. Without a valid record, the numbers are unknown.
+    let newest = if progress.group == 0 { u64::MAX } else { broken + 1 + (rest.len() / HEADER_LEN) as u64 };
+    if let Some(offset) = later_group(rest, number, &(broken + 1..=newest)) {
         let what =
             format!("invalid record, but valid records of later writes follow at byte {}", at + offset);
         return Err(OpenError::damaged(path, at as u64, what));
@@ -154,17 +157,50 @@ pub fn scan_bytes(
     Ok((capacity, End::Open { at: at as u32, dirty }))
 }
 
-/// Offset of the first valid record of a group after `group`.
-fn later_group(bytes: &[u8], number: u32, group: u64) -> Option<usize> {
+/// Offset of the first valid record of one of these groups.
+///
+/// A recycled segment is full of old payloads, in which many offsets look like the header of a record of megabytes. So the
+/// group is checked before the checksum.
+fn later_group(bytes: &[u8], number: u32, groups: &RangeInclusive<u64>) -> Option<usize> {
     let mut at = 0;
     while at + HEADER_LEN <= bytes.len() {
         // The kind is never 0, so zeros can be skipped.
         let kind = bytes[at + 8..].iter().position(|b| *b != 0)?;
         at += kind;
-        if record::parse(&bytes[at..], number).is_some_and(|raw| raw.group > group) {
+        let header = bytes.get(at..at + HEADER_LEN)?;
+        if groups.contains(&record::claimed_group(header)) && record::parse(&bytes[at..], number).is_some() {
             return Some(at);
         }
         at += 1;
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With a checksum for each candidate, this would read 8 TiB, far more than the test timeout allows.
+    #[test]
+    fn stale_payloads_that_look_like_long_records_are_skipped_but_damage_is_found() {
+        let put = |bytes: &mut Vec<u8>, group| {
+            record::put(
+                bytes,
+                record::Stamp { segment: 1, group, ends_group: true },
+                Kind::Vote,
+                0,
+                [b"vote", b""],
+            );
+        };
+        let scan = |bytes: &[u8]| {
+            scan_bytes(Path::new("1.log"), bytes, 1, 7, true, &mut Progress::default(), |_, _| Ok(()))
+        };
+        let mut bytes = head(1, 7, 12 << 20).to_vec();
+        put(&mut bytes, 100);
+        let at = bytes.len() as u32;
+        bytes.extend([1, 0, 0x40, 0].repeat(3 << 20));
+        assert_eq!(scan(&bytes).expect("an interrupted write").1, End::Open { at, dirty: true });
+        put(&mut bytes, 102);
+        assert!(scan(&bytes).is_err());
+    }
 }
