@@ -229,22 +229,38 @@ impl Pacer {
 
     /// The owner and the cost of a release, if it needs a permit.
     pub(crate) fn cost_of_release(&self, release: &Release) -> Option<(Owner, Cost)> {
-        let Release { client, will, expiry_s, .. } = release;
+        let client = &release.client;
         let has_waiting_publishes = self.departed_owner(client).is_some();
         let state = self.node.state();
         let cost = Cost::of_fan_out(state.release_fan_out(client, |topic| self.index.read().fan_out(topic)));
-        // A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded
-        // will [MQTT-3.14.4-3] nor lose a new expiry interval.
-        let sessions = state.sessions();
-        let is_urgent = || {
-            (*will == WillFate::Discard && sessions.has_will(client))
-                || expiry_s.is_some_and(|new| sessions.client(client).is_some_and(|old| old.expiry_s != new))
-        };
-        if (cost.is_exempt() && !has_waiting_publishes) || is_urgent() {
+        if cost.is_exempt() && !has_waiting_publishes {
             return None;
         }
-        let user = sessions.user(client).map(Arc::<str>::from);
+        let user = state.sessions().user(client).map(Arc::<str>::from);
         Some((Owner::of_client(user.as_ref(), client), cost))
+    }
+
+    /// A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded will
+    /// [MQTT-3.14.4-3] nor lose a new expiry interval, so these go ahead. Returns whether the release may wait.
+    fn announce(&self, release: &Release) -> bool {
+        let Release { ref client, incarnation, will, expiry_s, .. } = *release;
+        let state = self.node.state();
+        let sessions = state.sessions();
+        let discards_will = will == WillFate::Discard && sessions.has_will(client);
+        let expiry_s = expiry_s.filter(|new| sessions.client(client).is_some_and(|old| old.expiry_s != *new));
+        let (is_needed, is_supported) =
+            (discards_will || expiry_s.is_some(), state.cluster().can_announce_releases());
+        drop(state);
+        if is_needed && is_supported {
+            let client = client.clone();
+            self.node.log.propose_detached(Command::Disconnecting {
+                client,
+                incarnation,
+                discards_will,
+                expiry_s,
+            });
+        }
+        is_supported || !is_needed
     }
 
     fn departed_owner(&self, client: &str) -> Option<Owner> {
@@ -303,7 +319,7 @@ impl Pacer {
         release: Release,
         propose: impl FnOnce(Release, Permit) + Send + 'static,
     ) {
-        match self.cost_of_release(&release) {
+        match self.cost_of_release(&release).filter(|_| self.announce(&release)) {
             Some((owner, cost)) => self.pace(owner, cost, move |permit| propose(release, permit)),
             None => propose(release, Permit::EXEMPT),
         }

@@ -211,6 +211,14 @@ pub enum Command {
         credential: crate::ApiCredential,
         command: Box<Command>,
     },
+    /// The part of a DISCONNECT that a takeover or the end of the epoch must not overtake. It has no fan-out, so it can
+    /// precede a [`Command::Release`] that has to wait for its turn.
+    Disconnecting {
+        client: Arc<str>,
+        incarnation: Incarnation,
+        discards_will: bool,
+        expiry_s: Option<u32>,
+    },
     /// Moves the messages that these sessions hold in memory to the message store.
     Spill {
         clients: Vec<Arc<str>>,

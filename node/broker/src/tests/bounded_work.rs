@@ -172,7 +172,7 @@ async fn an_operators_publishes_are_paced_and_keep_their_order() {
 }
 
 #[tokio::test]
-async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
+async fn expensive_connects_and_disconnects_wait_but_a_will_is_discarded_at_once() {
     let mut bench = Bench::without_network(1).await;
     let _crowd = crowd(&mut bench).await;
     let connect = |client_id| Connect { client_id, clean_start: false, ..Connect::new(Version::V5) };
@@ -203,15 +203,16 @@ async fn expensive_connects_and_disconnects_wait_unless_they_discard_a_will() {
     let _bystander = bench.dial(A, &connect("bystander"));
     let client = |command: &Command| match command {
         Command::Release(release) => Some(format!("-{}", release.client)),
+        Command::Disconnecting { client, .. } => Some(format!("!{client}")),
         Command::Claim(claim) => Some(format!("+{}", claim.client)),
         _ => None,
     };
-    assert_eq!(bench.waiting(A).iter().filter_map(client).collect::<Vec<_>>(), ["-polite", "+bystander"]);
+    assert_eq!(bench.waiting(A).iter().filter_map(client).collect::<Vec<_>>(), ["!polite", "+bystander"]);
 
     let before = bench.commands().count();
     bench.settle().await;
     let applied: Vec<_> = bench.commands().skip(before).filter_map(client).collect();
-    assert_eq!(applied, ["-polite", "+bystander", "-large", "+large", "-lost"]);
+    assert_eq!(applied, ["!polite", "+bystander", "-large", "+large", "-lost", "-polite"]);
     assert_eq!(resumed.take(), ["CONNACK 00"]);
     assert_eq!(bench.broker(A).state().seen().wills_published, 1);
 }

@@ -258,6 +258,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A release can be announced by [`Command::Disconnecting`](crate::Command::Disconnecting).
+    #[inline]
+    pub fn can_announce_releases(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

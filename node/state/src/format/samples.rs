@@ -30,6 +30,15 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("ClaimWithCredential", Command::Claim(claim)),
         ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
         ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
+        (
+            "Disconnecting",
+            Command::Disconnecting {
+                client: "c".into(),
+                incarnation: 7,
+                discards_will: true,
+                expiry_s: Some(9),
+            },
+        ),
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),

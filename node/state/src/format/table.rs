@@ -149,6 +149,7 @@ commands! {
     [52] since V0_2: Births(batch);
     [53] since V0_3: Authorized { credential, command as nested };
     [54] since V0_3: Spill { clients };
+    [55] since V0_3: Disconnecting { client, incarnation, discards_will, expiry_s };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.

@@ -267,6 +267,9 @@ impl State {
 
             Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
             Command::Release(release) => return self.claim_handler(cx).release(release),
+            Command::Disconnecting { client, incarnation, discards_will, expiry_s } => {
+                return self.sessions.disconnecting(client, *incarnation, *discards_will, *expiry_s);
+            }
             Command::Sweep { clients, routes } => {
                 for client in clients {
                     self.claim_handler(cx).sweep(client);

@@ -227,6 +227,30 @@ impl Sessions {
         Some(result)
     }
 
+    /// `Command::Disconnecting`.
+    pub(crate) fn disconnecting(
+        &mut self,
+        client: &str,
+        incarnation: Incarnation,
+        discards_will: bool,
+        expiry_s: Option<u32>,
+    ) -> Outcome {
+        let claimed = self.get(client).filter(|claimed| claimed.incarnation() == incarnation);
+        let Some(owner) = claimed.and_then(Claimed::owner) else { return Outcome::Stale };
+        self.update(client, |session| {
+            session.expiry_s = expiry_s.unwrap_or(session.expiry_s);
+            if discards_will {
+                session.take_will();
+            }
+        });
+        if discards_will && let Some(claimed @ Claimed::Clean(_)) = self.claims.get_mut(client) {
+            let old = std::mem::replace(claimed, Claimed::Clean(CleanClaim::new(incarnation, owner, None)));
+            let new = claimed.footprint();
+            self.note_footprint(client, old.footprint(), new);
+        }
+        Outcome::Ok
+    }
+
     fn remove_deadline(&mut self, at_ms: u64, client: &str) {
         self.deadlines.remove_by(|(at, other)| (*at, &**other).cmp(&(at_ms, client)));
     }

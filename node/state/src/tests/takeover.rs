@@ -302,3 +302,26 @@ fn a_claim_does_what_was_due_without_a_sweep() {
         }
     }
 }
+
+#[test]
+fn an_announced_disconnect_holds_if_its_release_is_overtaken() {
+    for (claim, is_current) in
+        [clean("c"), persistent("c")].into_iter().flat_map(|claim| [(claim.clone(), true), (claim, false)])
+    {
+        let mut rig = Rig::new(2);
+        let (incarnation, _) = rig.claim(1, Claim { will: will("gone", 0), ..claim.clone() });
+        let incarnation = incarnation + u64::from(!is_current);
+        rig.run(
+            1,
+            Command::Disconnecting {
+                client: "c".into(),
+                incarnation,
+                discards_will: true,
+                expiry_s: Some(0),
+            },
+        );
+        let (_, session_present) = rig.claim(2, persistent("c"));
+        assert_eq!(rig.state.seen().wills_published, u64::from(!is_current));
+        assert_eq!(session_present, claim.expiry_s > 0 && !is_current);
+    }
+}
