@@ -11,7 +11,11 @@ use crate::client::{Client, Parting};
 pub const MORTAL: usize = TENANT_PUBLISHERS.len();
 
 pub fn clients(mut stage: impl FnMut() -> Stage) -> Vec<LocalBoxFuture<'static, turmoil::Result>> {
-    let mut actors = vec![declare(stage()).boxed_local(), exceed_quota(stage()).boxed_local()];
+    let mut actors = vec![
+        declare(stage()).boxed_local(),
+        exceed_quota(stage()).boxed_local(),
+        come_and_go(stage()).boxed_local(),
+    ];
     let sessions = TENANT_SESSIONS.into_iter().chain([SERVICE]);
     actors.extend(sessions.map(|session| subscriber::run(session, stage()).boxed_local()));
     actors.extend(TENANT_PUBLISHERS.map(|name| publisher::qos1(name, stage()).boxed_local()));
@@ -39,6 +43,27 @@ async fn exceed_quota(mut stage: Stage) -> turmoil::Result {
             client.end(Ok(Parting::Polite)).await;
         }
         stage.pause_during_faults(200, 1_000).await;
+    }
+    Ok(())
+}
+
+/// Declares and removes a tenant with rules of its own, so that replicas and snapshots have to agree on its identities.
+async fn come_and_go(mut stage: Stage) -> turmoil::Result {
+    stage.begin().await;
+    let quotas = Quotas { memory_bytes: Some(1 << 20), ..Quotas::default() };
+    let (name, config) = ("trial", TenantConfig { quotas, ..TenantConfig::default() });
+    let rules = auth::Rules(["deny tenant trial any #".parse()?].into());
+    let changes = [
+        Change::SetTenant { tenant: name.parse()?, config },
+        Change::SetTenantRules { tenant: name.parse()?, rules, expected: None },
+        Change::RemoveTenant { tenant: name.parse()?, at_ms: 1 },
+    ];
+    for change in changes.into_iter().cycle() {
+        if stage.phases.now() != Phase::Faults {
+            break;
+        }
+        group_operator::apply(change, &mut stage).await;
+        stage.pause_during_faults(500, 2_000).await;
     }
     Ok(())
 }
