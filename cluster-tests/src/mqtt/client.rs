@@ -194,7 +194,7 @@ impl Client {
             match self.stream.read(&mut self.buf, left) {
                 Ok(0) => return Err(Error::Closed),
                 Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::TimedOut => {}
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted) => {}
                 Err(error) => return Err(error.into()),
             }
         }
