@@ -30,6 +30,8 @@ transaction.state.log.num.partitions=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 log.cleaner.enable=false
+# Rows have fixed, old timestamps, and the first retention check runs 30 s after the start.
+log.retention.ms=-1
 num.network.threads=1
 num.io.threads=2
 # After a crash, the broker cannot register until its old session has expired.
