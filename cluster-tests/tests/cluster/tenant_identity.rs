@@ -178,6 +178,11 @@ fn the_server_name_selects_the_tenant_and_the_credentials_must_confirm_it() {
     let jwt =
         |org: Option<&str>| Some(("ann", token(SECRET.as_bytes(), &json!({ "sub": "ann", "org": org }))));
     let factory = |user| Some((user, "factory".to_owned()));
+    for request in ["add twin", "add Twin", "add B", "rm B --force"] {
+        let line = format!("tenants {request} --api {}", cluster.api(1));
+        let said = rookery(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(said.code, Some(0), "{said:?}");
+    }
     for (host, login, tenant) in [
         ("a.mqtt.localhost", factory("mqtt"), Some("a")),
         ("b.mqtt.localhost", factory("mqtt"), Some("b")),
@@ -191,6 +196,8 @@ fn the_server_name_selects_the_tenant_and_the_credentials_must_confirm_it() {
         ("a.mqtt.localhost", jwt(Some("b")), None),
         ("a.mqtt.localhost", jwt(None), None),
         ("a.mqtt.localhost", None, None),
+        ("Twin.mqtt.localhost", jwt(Some("twin")), None),
+        ("localhost", jwt(Some("twin")), Some("twin")),
     ] {
         let options = login
             .iter()

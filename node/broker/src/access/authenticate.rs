@@ -26,6 +26,10 @@ const UNKNOWN_TENANT: Failure = Failure::new(
     ReasonCode::NotAuthorized,
     "the client's tenant does not exist: add it with `rookery tenants add`",
 );
+const AMBIGUOUS_HOST: Failure = Failure::new(
+    ReasonCode::NotAuthorized,
+    "ambiguous host name: the names of two tenants differ only in case; connect to a shared host name",
+);
 const RESERVED_ID: Failure =
     Failure::new(ReasonCode::ClientIdentifierNotValid, "a client ID that begins with $tenant/ is reserved");
 const RESERVED_NAME: Failure =
@@ -345,7 +349,10 @@ impl Authentication {
         let is_reserved = |name: &str| {
             name.starts_with(tenant::PREFIX) && self.acl.node.state().settings().tenant_count() > 0
         };
+        // Host names are case-insensitive, but the names of tenants are not.
+        let has_twin = |name: &str| self.acl.node.state().settings().has_capitalized_tenant(name);
         match conn.tenant() {
+            Some(tenant) if conn.has_requested_tenant() && has_twin(tenant.name()) => Some(AMBIGUOUS_HOST),
             Some(_) => self.acl.lacks_tenant(conn).then_some(UNKNOWN_TENANT),
             None if is_reserved(client_id) => Some(RESERVED_ID),
             None => user.is_some_and(is_reserved).then_some(RESERVED_NAME),

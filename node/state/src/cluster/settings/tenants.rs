@@ -31,6 +31,8 @@ pub type TenantRules = BTreeMap<Arc<str>, (Rules, u64)>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tenants {
     pub(crate) declared: CowMap<TenantConfig>,
+    /// How many declared names with capitals have each lowercase form.
+    capitalized: CowMap<usize>,
     /// By global user name. The user need not be one of the cluster's.
     pub(crate) user_quotas: CowMap<Quotas>,
     /// See [`Settings::tenant_retired_ms`]. By the hash of the name, so that the name itself is gone.
@@ -60,6 +62,13 @@ impl Tenants {
             Some(config) => self.declared.insert(name.into(), config),
             None => self.declared.remove(name),
         };
+        let lowercase = name.to_ascii_lowercase();
+        if lowercase != name {
+            let others = self.capitalized.remove(&lowercase).unwrap_or(0) - usize::from(old.is_some());
+            if let count @ 1.. = others + usize::from(config.is_some()) {
+                self.capitalized.insert(lowercase.into(), count);
+            }
+        }
         let count = |config: Option<TenantConfig>| {
             usize::from(
                 config.is_some_and(|config| config.quotas.or(config.user_quotas).backlog_bytes.is_some()),
@@ -176,6 +185,11 @@ impl Settings {
     /// so together with the name it identifies a tenant.
     pub fn tenant_retired_ms(&self, name: &str) -> u64 {
         self.tenants.retired.get(&key_of(name)).copied().unwrap_or(0)
+    }
+
+    /// Whether a tenant has this lowercase name, but with capitals.
+    pub fn has_capitalized_tenant(&self, name: &str) -> bool {
+        self.tenants.capitalized.get(name).is_some()
     }
 
     pub fn tenant_count(&self) -> usize {
