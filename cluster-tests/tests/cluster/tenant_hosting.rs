@@ -122,6 +122,8 @@ fn a_tenant_manages_its_rules_and_flows_by_local_names() {
         ("PUT flows/archive", &harmless),
         ("GET flows/archive", &Value::Null),
         ("DELETE flows/archive", &Value::Null),
+        ("DELETE queues/flow:archive/jobs", &Value::Null),
+        ("DELETE queues/flow:archive/dead-letters", &Value::Null),
         ("POST flows/archive/resume", &Value::Null),
         ("POST flows/test", &json!({ "flow": "archive", "samples": [{ "topic": "x" }] })),
     ] {

@@ -113,7 +113,7 @@ pub async fn purge_all(
     Extension(caller): Extension<Caller>,
     Name(name): Name,
 ) -> Reply<Purged> {
-    run_to_completion(purge(member_of(&node)?, caller, name, None)).await
+    run_to_completion(purge(node, caller, name, None)).await
 }
 
 pub async fn purge_one(
@@ -123,16 +123,12 @@ pub async fn purge_one(
     Path((name, id)): Path<(String, u64)>,
 ) -> Reply<Purged> {
     let name = view.name(name);
-    run_to_completion(purge(member_of(&node)?, caller, name, Some(id))).await
+    run_to_completion(purge(node, caller, name, Some(id))).await
 }
 
-async fn purge(
-    member: Arc<Member>,
-    caller: Caller,
-    name: String,
-    id: Option<u64>,
-) -> Result<Purged, ApiError> {
-    authorize_purge(&caller, "dead_letters_purged", &name)?;
+async fn purge(node: Arc<Node>, caller: Caller, name: String, id: Option<u64>) -> Result<Purged, ApiError> {
+    let member = member_of(&node)?;
+    authorize_purge(&node, &caller, "dead_letters_purged", &name)?;
     let purged = wait_committed(async {
         let purged = member.broker.work_queues.purge_dead(&name, id).await;
         purged.map_err(|error| explain(&member, &name, id, error))

@@ -14,6 +14,7 @@ use server::{Member, Node};
 use state::{OrderKey, QueueOptions, Unchanged, WorkQueue, WorkQueueConfig, flow_of_queue};
 use util::env;
 
+use super::flows::tenant::authorize_stored;
 use super::sinks::{Limit, Ranked, Sink, Top, declared_name};
 use crate::ErrorKind;
 use crate::caller::Caller;
@@ -210,10 +211,17 @@ pub async fn remove(
     .await
 }
 
-/// Only an administrator may discard the messages of a flow. The refusal is audited as `action`.
-pub(super) fn authorize_purge(caller: &Caller, action: &'static str, name: &str) -> Result<(), ApiError> {
-    if flow_of_queue(name).is_none() || caller.admission.role() == Some(Role::Admin) {
-        return Ok(());
+/// Only an administrator who may remove a flow may discard its messages. The refusal is audited as `action`.
+pub(super) fn authorize_purge(
+    node: &Node,
+    caller: &Caller,
+    action: &'static str,
+    name: &str,
+) -> Result<(), ApiError> {
+    let Some(flow) = flow_of_queue(name) else { return Ok(()) };
+    if caller.admission.role() == Some(Role::Admin) {
+        return authorize_stored(node, caller, &flow)
+            .or_else(|error| audit::noted(&caller.name, action, &name, Err(error)));
     }
     let what =
         format!("the role {} is required to purge {name:?}, which is the queue of a flow", Role::Admin);
@@ -225,7 +233,7 @@ pub async fn purge(
     Extension(caller): Extension<Caller>,
     Name(name): Name,
 ) -> Reply<Purged> {
-    authorize_purge(&caller, "queue_purged", &name)?;
+    authorize_purge(&node, &caller, "queue_purged", &name)?;
     let member = member_of(&node)?;
     run_to_completion(async move {
         let purged = Sink::Queue(&name).commit(member.broker.work_queues.purge(&name)).await;

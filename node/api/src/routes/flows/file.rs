@@ -92,9 +92,7 @@ pub async fn import(
     run_to_completion(async move {
         let wanted = env::blocking(move || parsed(&text)).await?;
         if prune && wanted.is_empty() {
-            return Err(ApiError::invalid(
-                "the file has no flows; refusing to remove every flow in the cluster",
-            ));
+            return Err(ApiError::invalid("the file has no flows; refusing to remove every flow"));
         }
         let wanted: BTreeMap<_, _> = wanted.into_iter().map(|(name, flow)| (view.name(name), flow)).collect();
         let (member, before) = (member_of(&node)?, all(&node, &caller, &view)?);

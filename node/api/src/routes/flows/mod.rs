@@ -5,7 +5,7 @@ pub mod file;
 pub mod samples;
 pub mod schemas;
 mod source_backlog;
-mod tenant;
+pub(super) mod tenant;
 
 use std::sync::Arc;
 

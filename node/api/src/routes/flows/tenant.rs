@@ -23,7 +23,7 @@ pub(super) fn authorize(caller: &Caller, definition: &Definition) -> Result<(), 
 }
 
 /// As [`authorize`], for the flow that has this name now, if any.
-pub(super) fn authorize_stored(node: &Node, caller: &Caller, name: &str) -> Result<(), ApiError> {
+pub(in crate::routes) fn authorize_stored(node: &Node, caller: &Caller, name: &str) -> Result<(), ApiError> {
     match super::stored(node, name) {
         Ok(flow) if caller.admission.tenant().is_some() => authorize(caller, &super::read(name, &flow.text)?),
         _ => Ok(()),
