@@ -15,7 +15,7 @@ pub(crate) const CHECKED_USERS_MAX: usize = 16;
 
 pub(crate) const AMBIGUOUS: Failure = Failure::new(
     ReasonCode::NotAuthorized,
-    "ambiguous login: change the password, or connect to the tenant's own host name or port",
+    "ambiguous login: give each tenant a new password, or connect to the tenant's own host name or port",
 );
 
 /// Normalizes a local or global username. The prefix is left out of SASLprep, whose bidi rule would reject its Latin
