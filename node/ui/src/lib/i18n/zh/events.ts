@@ -53,6 +53,10 @@ export const causes = {
   'the credentials name no tenant': '凭据未指定租户',
   'the credentials name an invalid tenant, or several': '凭据指定的租户无效，或指定了多个租户',
   'the certificate names a tenant, but no user': '证书指定了租户，但未指定用户',
+  "ambiguous login: give each tenant a new password, or connect to the tenant's own host name or port":
+    '登录有歧义：请为每个租户设置新密码，或连接到租户专用的主机名或端口',
+  'ambiguous host name: the names of two tenants differ only in case; connect to a shared host name':
+    '主机名有歧义：两个租户的名称仅大小写不同，请连接到共享的主机名',
   "the user's ACL in the authentication database is unusable": '认证数据库中该用户的 ACL 无效',
   'the username is missing or has control characters': '用户名缺失或包含控制字符',
   "the client's tenant does not exist: add it with `rookery tenants add`":

@@ -112,7 +112,7 @@ const texts: typeof en = {
     ],
     queue_full: ({ subject, value }) => [
       `工作队列 ${subject} 已达到其上限的 ${Math.round(value ?? 0)}%`,
-      subject?.includes('flow:')
+      subject?.split('/').at(-1)?.startsWith('flow:')
         ? '队列已满时会拒绝发布：请修复数据流的目标，或调高 flows.buffer_bytes'
         : '队列已满时会拒绝发布：请增加消费者、清除死信，或调高其上限',
     ],
