@@ -68,6 +68,11 @@ impl Drop for WriteBatch {
     }
 }
 
+/// Whether this thread's batch has appended to so many buffers that their sum matters.
+pub fn is_wide_batch() -> bool {
+    DIRTY.with(|list| list.borrow().len() >= DELEGATE_AT)
+}
+
 /// Writes or delegates everything this thread has appended and not yet written.
 pub fn flush_writes() {
     let mut dirty = DIRTY.with(RefCell::take);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use accounting::{Category, Priority, Reservation};
 use mqtt::Publication;
 use state::limits::LOAD_BYTES;
+use util::batch::is_wide_batch;
 
 use super::Outbound;
 use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES, held_bytes};
@@ -20,6 +21,8 @@ use crate::{Conn, Copies, pool};
 pub(crate) const HEADER_BYTES: usize = 16;
 /// Behind a full socket, deliveries that can wait at their source are buffered only up to this.
 const CONGESTED_BYTES: usize = 64 << 10;
+/// A larger delivery gets no allowance in a batch for many connections, whose allowances would add up.
+const WIDE_BATCH_DELIVERY_BYTES: usize = 2 << 10;
 /// The first read from the store. The size doubles with each read, and halves when the socket is full.
 const LOAD_MIN_BYTES: usize = 64 << 10;
 /// Unacknowledged messages are charged in steps, so that few acknowledgements write to the account.
@@ -126,7 +129,9 @@ impl Outbound {
 
     #[inline]
     fn is_within_allowance(&self, more_bytes: usize) -> bool {
-        self.pending_bytes() + more_bytes <= ALLOWANCE_BYTES && !self.is_blocked()
+        self.pending_bytes() + more_bytes <= ALLOWANCE_BYTES
+            && !self.is_blocked()
+            && (more_bytes <= WIDE_BATCH_DELIVERY_BYTES || !is_wide_batch())
     }
 
     /// Whether the outbox has reached the connection's own limit.

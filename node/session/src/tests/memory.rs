@@ -271,3 +271,13 @@ fn a_client_that_does_not_read_its_answers_is_paused_early_when_memory_is_short(
     let pings = [0xC0, 0].repeat(1_000);
     assert!((0..40).any(|_| h.send(&pings) == Flow::Held));
 }
+
+#[test]
+fn the_allowances_of_a_wide_fan_out_do_not_add_up() {
+    let (all, payload) = (clients(2 * util::batch::DELEGATE_AT, false), [0; ALLOWANCE_BYTES / 2]);
+    batch_writes(|| {
+        fan_out(&all, &payload, QoS::AtMostOnce);
+        assert!(buffered(&all[0]) >= (all.len() / 2 * payload.len()) as u64);
+    });
+    assert_eq!(buffered(&all[0]), 0);
+}
