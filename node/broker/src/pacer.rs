@@ -40,6 +40,8 @@ const COMMAND_BYTES: usize = 256;
 const FILTER_FAN_OUT: usize = 8;
 /// What one delivery weighs in the fair queue, in bytes.
 const DELIVERY_BYTES: usize = 32;
+/// Forwards from 32 KiB are paced, and 4 MiB of them fill the window, which is half of the smallest queue for a peer.
+const FORWARD_BYTES_PER_DELIVERY: usize = 512;
 /// The messages of the operators, or of one flow, that may wait. Those of clients are charged to their connections.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The fan-out by which this node may be ahead of the others. Those with the subscribers do most of the work, and would
@@ -69,6 +71,12 @@ impl Cost {
     #[inline]
     pub(crate) fn of_deliveries(fan_out: usize, bytes: usize) -> Self {
         Self::of_fan_out(weighted_fan_out(Self::of_fan_out(fan_out).fan_out, bytes))
+    }
+
+    /// Adds the size of a message that is forwarded to other nodes.
+    #[inline]
+    pub(crate) fn with_forwards(self, bytes: usize) -> Self {
+        Self { fan_out: self.fan_out + Self::of_fan_out(bytes / FORWARD_BYTES_PER_DELIVERY).fan_out, ..self }
     }
 
     #[inline]

@@ -62,7 +62,7 @@ impl Publisher {
             Turn::Fresh => self.dispatcher.remote_fan_out(publication.topic),
             _ => self.dispatcher.fan_out(publication.topic),
         };
-        Cost::of_deliveries(plan.fan_out + clean, bytes)
+        Cost::of_deliveries(plan.fan_out + clean, bytes).with_forwards(if is_local() { 0 } else { bytes })
     }
 
     /// Delivers a publish to its subscribers here, and sends it to the nodes with others. Returns the

@@ -479,3 +479,19 @@ async fn a_planned_stop_waits_for_the_publishes_of_closed_connections() {
     bench.broker(B).finish_paced().await;
     assert_eq!(crowd[0].take().len(), 2 * CROWD_WINDOW);
 }
+
+#[tokio::test]
+async fn large_forwards_cannot_fill_the_queue_for_a_peer() {
+    let mut bench = Bench::start(2).await;
+    let _reader = bench.subscriber(B, "reader", 0, "t", Q0).await;
+    let mut cameras = Vec::new();
+    for n in 0..100 {
+        cameras.push(bench.client(A, &n.to_string(), 0).await);
+    }
+    eventually(|| bench.node(A).forwarder.is_connected(B)).await;
+    cameras.iter_mut().for_each(|camera| _ = camera.publish("t", &"x".repeat(100_000), Q1));
+    assert!(bench.node(A).forwarder.stats().queued_bytes < 5 << 20);
+    for camera in &mut cameras {
+        assert_eq!(camera.wait(1).await, ["PUBACK 1 00"]);
+    }
+}
