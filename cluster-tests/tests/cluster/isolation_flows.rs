@@ -118,48 +118,70 @@ fn a_forged_hop_count_stops_no_flow_and_no_delivery_event() {
 fn the_dead_letters_of_one_client_do_not_stall_a_flow_for_others() {
     let cluster = Cluster::start_with(2, &format!("{PATIENT}\n[flows]\nbuffer_bytes = 1048576\n"));
     let (api, bad) = (cluster.api(1), "x".repeat(20_000));
-    // The replicated queue is shared across nodes, and a node's buffer only by that node's clients.
-    for (name, bystander_node) in [("cluster", 1), ("node", 2)] {
-        let sql = format!(r#"SELECT payload.n AS payload FROM "{name}""#);
-        flow(api, &["add", name, &sql, "--to", &format!("topic:{name}/out"), "--guarantee", name]);
-        let mut reader = subscriber(cluster.mqtt(1), &Options::v5("reader"), &format!("{name}/out"), 1);
-        let mut offender = connect(cluster.mqtt(2), &Options::v5("offender"));
-        let mut bystander = connect(cluster.mqtt(bystander_node), &Options::v5("bystander"));
-        let dead_letters = || status(api, name)["dead_letters"].as_u64().expect("a count");
+    let name = "cluster";
+    let sql = format!(r#"SELECT payload.n AS payload FROM "{name}""#);
+    flow(api, &["add", name, &sql, "--to", &format!("topic:{name}/out"), "--guarantee", name]);
+    let mut reader = subscriber(cluster.mqtt(1), &Options::v5("reader"), &format!("{name}/out"), 1);
+    let mut offender = connect(cluster.mqtt(2), &Options::v5("offender"));
+    let mut bystander = connect(cluster.mqtt(1), &Options::v5("bystander"));
+    let dead_letters = || status(api, name)["dead_letters"].as_u64().expect("a count");
 
-        // Alone, it is buffered and the limit holds: a quarter of the buffer is 13 of these.
-        (0..20).for_each(|_| publish(&mut offender, name, &bad, Props::default()));
-        eventually("the flow stalls", ARRIVES, || {
-            let status = status(api, name);
-            (status["dead_letters"] == 13 && status["last_error"].to_string().contains("their limit"))
-                .then_some(())
-        });
-        let mut accepted = 20;
-        if name == "node" {
-            // Beyond half of the buffer, too: refusing would only cut off its subscribers.
-            (0..24).for_each(|_| publish(&mut offender, name, &bad, Props::default()));
-            accepted += 24;
-        }
-        publish(&mut bystander, name, r#"{"n":1}"#, Props::default());
-        assert_eq!(reader.recv(ARRIVES).expect("the flow resumes").text(), "1");
+    // Alone, it is buffered and the limit holds: a quarter of the buffer is 13 of these.
+    (0..20).for_each(|_| publish(&mut offender, name, &bad, Props::default()));
+    eventually("the flow stalls", ARRIVES, || {
+        let status = status(api, name);
+        (status["dead_letters"] == 13 && status["last_error"].to_string().contains("their limit"))
+            .then_some(())
+    });
+    let mut accepted = 20;
+    publish(&mut bystander, name, r#"{"n":1}"#, Props::default());
+    assert_eq!(reader.recv(ARRIVES).expect("the flow resumes").text(), "1");
 
-        eventually("the offender is refused", ARRIVES, || {
-            let is_refused = offender.publish(name, &bad, 1).expect("PUBACK") == 0x97;
-            accepted += u64::from(!is_refused);
-            is_refused.then_some(())
-        });
-        assert_eq!(offender.publish(&format!("$delayed/1/{name}"), &bad, 1).expect("PUBACK"), 0x97);
-        publish(&mut offender, "elsewhere", &bad, Props::default());
-        publish(&mut bystander, name, "also bad", Props::default());
-        eventually("nothing is lost", ARRIVES, || (dead_letters() == accepted + 1).then_some(()));
+    eventually("the offender is refused", ARRIVES, || {
+        // A dead letter also counts as backlog until it is acknowledged.
+        (status(api, name)["waiting"] == 0).then_some(())?;
+        let is_refused = offender.publish(name, &bad, 1).expect("PUBACK") == 0x97;
+        accepted += u64::from(!is_refused);
+        is_refused.then_some(())
+    });
+    assert!(accepted >= 50, "refused after {accepted} messages, before the queue was full");
+    assert_eq!(offender.publish(&format!("$delayed/1/{name}"), &bad, 1).expect("PUBACK"), 0x97);
+    publish(&mut offender, "elsewhere", &bad, Props::default());
+    publish(&mut bystander, name, "also bad", Props::default());
+    eventually("nothing is lost", ARRIVES, || (dead_letters() == accepted + 1).then_some(()));
 
-        let purge = run_json(api, &["queue", "dead", "purge", &format!("flow:{name}"), "--all", "--yes"], "");
-        assert_eq!(purge.code, Some(0), "{purge:?}");
-        eventually("the offender is accepted", ARRIVES, || {
-            (offender.publish(name, r#"{"n":2}"#, 1).expect("PUBACK") < 0x80).then_some(())
-        });
-        assert_eq!(reader.recv(ARRIVES).expect("delivered").text(), "2");
+    let purge = run_json(api, &["queue", "dead", "purge", &format!("flow:{name}"), "--all", "--yes"], "");
+    assert_eq!(purge.code, Some(0), "{purge:?}");
+    eventually("the offender is accepted", ARRIVES, || {
+        (offender.publish(name, r#"{"n":2}"#, 1).expect("PUBACK") < 0x80).then_some(())
+    });
+    assert_eq!(reader.recv(ARRIVES).expect("delivered").text(), "2");
+}
+
+#[test]
+fn a_node_flow_drops_the_failed_rows_of_an_offender_and_withholds_nothing() {
+    let cluster = Cluster::start_with(1, &format!("{PATIENT}\n[flows]\nbuffer_bytes = 1048576\n"));
+    let (api, mqtt, bad) = (cluster.api(1), cluster.mqtt(1), "x".repeat(20_000));
+    flow(api, &["add", "f", r#"SELECT payload.n AS payload FROM "in""#, "--to", "topic:out"]);
+    let [mut host, mut reader] = ["in", "out"].map(|topic| subscriber(mqtt, &Options::v5(topic), topic, 1));
+    let [mut offender, mut bystander] = ["offender", "bystander"].map(|id| connect(mqtt, &Options::v5(id)));
+    let count = |counter: &str| status(api, "f")[counter].as_u64().expect("a count");
+    for _ in 0..100 {
+        publish(&mut offender, "in", &bad, Props::default());
+        publish(&mut bystander, "in", r#"{"n":1}"#, Props::default());
+        host.texts(2, ARRIVES).expect("both reach the subscriber");
+        assert_eq!(reader.recv(ARRIVES).expect("the flow continues").text(), "1");
     }
+    eventually("each is stored or counted", ARRIVES, || {
+        (count("dead_letters") + count("dropped") == 100).then_some(())
+    });
+    let stored = count("dead_letters");
+    assert!(stored < 50, "{stored}");
+
+    publish(&mut offender, "in", r#"{"n":2}"#, Props::default());
+    assert_eq!(reader.recv(ARRIVES).expect("its sound rows pass").text(), "2");
+    publish(&mut bystander, "in", "also bad", Props::default());
+    eventually("others still have room", ARRIVES, || (count("dead_letters") == stored + 1).then_some(()));
 }
 
 #[test]

@@ -9,7 +9,6 @@ use super::arrival::CLIENT_PREFIX;
 use super::counters::Counters;
 use super::plan::Plan;
 use super::queue::Queue;
-use super::shares::ContentionDetector;
 use super::{Amount, FlowStatus, Guarantee};
 
 pub(crate) struct Flow {
@@ -22,14 +21,12 @@ pub(crate) struct Flow {
     pub queue: Arc<Queue>,
     /// What this node has read from another system and not delivered yet.
     pub inflow: Mutex<Amount>,
-    pub publishers: ContentionDetector,
 }
 
 impl Flow {
     pub fn new(name: Arc<str>, counters: Arc<Counters>, queue: Arc<Queue>) -> Arc<Self> {
         let (client_id, cluster_queue) = (format!("{CLIENT_PREFIX}{name}").into(), state::flow_queue(&name));
-        let (inflow, publishers) = (Mutex::default(), ContentionDetector::default());
-        Arc::new(Self { name, client_id, cluster_queue, counters, queue, inflow, publishers })
+        Arc::new(Self { name, client_id, cluster_queue, counters, queue, inflow: Mutex::default() })
     }
 
     pub fn status(&self) -> FlowStatus {

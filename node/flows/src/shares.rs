@@ -1,8 +1,6 @@
 //! Attributes a flow's dead letters to their publishers, so that one of them cannot stall the flow for the others.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use accounting::Owner;
 
@@ -22,6 +20,7 @@ const OFFENDING_CLIENTS_MAX: usize = 3;
 pub struct DeadLetterShares {
     limit: u64,
     total: u64,
+    /// A letter was stored beyond the limit.
     has_overflowed: bool,
     clients: HeavyHitters,
     /// Without the letters of offending clients, so that one broken device does not incriminate its fleet.
@@ -98,11 +97,6 @@ impl DeadLetterShares {
         } else if held - bytes <= self.clients.threshold {
             self.users.subtract(&user, held - bytes);
         }
-    }
-
-    /// Whether a letter was stored beyond the limit.
-    pub fn has_overflowed(&self) -> bool {
-        self.has_overflowed
     }
 
     pub fn offenders(&self) -> impl Iterator<Item = &Owner> {
@@ -184,56 +178,7 @@ pub struct Contention {
 }
 
 impl Contention {
-    const ALL: Self = Self { clients: true, owners: true, tenants: true };
-}
-
-/// Detects [`Contention`] among the messages that a flow has queued on this node.
-#[derive(Debug, Default)]
-pub(crate) struct ContentionDetector {
-    clients: Distinct,
-    owners: Distinct,
-    tenants: Distinct,
-}
-
-impl ContentionDetector {
-    pub fn observe(&self, arrival: &Arrival) {
-        let (client, user) = (&*arrival.message.publisher, arrival.username.as_deref());
-        self.clients.observe(Err(client));
-        self.owners.observe(user.ok_or(client));
-        self.tenants.observe(arrival.tenant().ok_or(""));
-    }
-
-    pub fn contention(&self) -> Contention {
-        Contention {
-            clients: self.clients.differs.load(Relaxed),
-            owners: self.owners.differs.load(Relaxed),
-            tenants: self.tenants.differs.load(Relaxed),
-        }
-    }
-}
-
-/// Has a single writer, the thread `flows`.
-#[derive(Debug, Default)]
-struct Distinct {
-    /// The hash of the first name; 0: none yet.
-    first: AtomicU64,
-    differs: AtomicBool,
-}
-
-impl Distinct {
-    /// `name`: a user, or else a client ID.
-    fn observe(&self, name: Result<&str, &str>) {
-        if self.differs.load(Relaxed) {
-            return;
-        }
-        let mut hasher = DefaultHasher::new();
-        name.hash(&mut hasher);
-        match (self.first.load(Relaxed), hasher.finish() | 1) {
-            (0, hash) => self.first.store(hash, Relaxed),
-            (first, hash) if first != hash => self.differs.store(true, Relaxed),
-            _ => {}
-        }
-    }
+    pub const ALL: Self = Self { clients: true, owners: true, tenants: true };
 }
 
 #[cfg(test)]
@@ -266,18 +211,12 @@ mod tests {
 
     #[test]
     fn a_user_with_many_client_ids_is_exempt_only_if_other_owners_use_the_flow() {
-        let detector = ContentionDetector::default();
-        let mut shares = filled(|number| {
-            let letter = from(&number.to_string(), Some("ann"));
-            detector.observe(&letter);
-            letter
-        });
+        let mut shares = filled(|number| from(&number.to_string(), Some("ann")));
         assert_eq!(shares.offender("new", Some("ann")), Some(&Owner::User("ann".into())));
-        assert_eq!((shares.exempt_bytes(detector.contention()), shares.has_overflowed()), (0, false));
-        detector.observe(&from("ann", None));
-        assert_eq!(shares.exempt_bytes(detector.contention()), 100_000);
+        let alone = Contention { clients: true, ..Contention::default() };
+        assert_eq!((shares.exempt_bytes(alone), shares.exempt_bytes(Contention::ALL)), (0, 100_000));
         shares.add(&from("new", Some("ann")), 100);
-        assert!(shares.has_overflowed());
+        assert_eq!(shares.exempt_bytes(alone), 100_100, "an exemption lasts");
     }
 
     #[test]

@@ -168,7 +168,8 @@ impl Tap for FlowTap {
         let (user, mut refuses) = (from.and_then(Conn::principal).map(|who| &*who.name), false);
         self.interests.each(topic, false, |taker| {
             let Flow { name, counters, .. } = &*taker.flow;
-            if let Some(owner) = self.cluster.suspended(name, topic, from.map_or("", |conn| conn.client()), user) {
+            if taker.waits_in_cluster()
+                && let Some(owner) = self.cluster.suspended(name, topic, from.map_or("", |conn| conn.client()), user) {
                 counters.trouble(&format!("the flow's dead letters have reached their limit: redrive or purge them. Most are from {owner}, whose publishes are refused"));
                 refuses = true;
             }
@@ -301,7 +302,6 @@ impl Sorter {
                     }
                 }
             };
-            flow.publishers.observe(&arrival);
             flow.queue.push(Waiting::local(name(index), arrival.clone()));
             *next += 1;
             id = name(*next).to_string();

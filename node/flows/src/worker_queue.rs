@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, pending, ready};
 use mqtt::Message;
 use state::FlowLetter;
 
-use super::{BirthStore, Claim, Contention, Waiting};
+use super::{Arrival, BirthStore, Claim, Contention, Waiting};
 
 /// A queue that one worker reads. The worker may drop any of these futures.
 pub trait WorkerQueue: Send {
@@ -81,8 +81,8 @@ pub trait Cluster: Send + Sync {
     /// Appends all of these messages to the queue, or none.
     fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Stores dead letters, in order, and returns for how many of the last there was no room. `contention`: as far
-    /// as this node knows; `None`: the flow's publishers cannot be refused, so none of them may exceed the limit.
+    /// Stores dead letters, in order, and returns for how many of the last there was no room. `contention`: what
+    /// to assume besides that in the backlog; `None`: the flow's publishers cannot be refused, so none of them may exceed the limit.
     fn bury(
         &self,
         flow: &str,
@@ -101,6 +101,11 @@ pub trait Cluster: Send + Sync {
     /// Whether the dead letters of any flow are at their limit. Cheap enough for every publish.
     fn has_full_dead_letters(&self) -> bool;
 
-    /// The [offender](crate::DeadLetterShares) as which a client may not publish to a flow.
+    /// The [offender](crate::DeadLetterShares) that a message is charged to, while the dead letters are at their limit.
+    fn offender(&self, _flow: &str, _arrival: &Arrival) -> Option<Owner> {
+        None
+    }
+
+    /// The offender as which a client may not publish to a flow with the guarantee `cluster`.
     fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner>;
 }

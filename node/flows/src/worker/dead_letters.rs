@@ -14,7 +14,7 @@ use crate::backoff::Backoff;
 use crate::flow::Flow;
 use crate::plan::Plan;
 use crate::publish::{NotPublished, dead_letter};
-use crate::{Arrival, Waiting, envelope};
+use crate::{Arrival, Contention, Guarantee, Waiting, envelope};
 
 /// Dead letters in one command, and those that are published at the same time.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
@@ -67,16 +67,24 @@ fn with_user(services: &Services, waiting: &Waiting) -> Option<Waiting> {
 }
 
 async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed]) {
+    // Such a flow cannot refuse an offender, so it stops storing its letters instead.
+    let is_observer = plan.guarantee == Some(Guarantee::Node);
+    let contention =
+        plan.inlet.is_none().then(|| if is_observer { Contention::ALL } else { Contention::default() });
     let letters = failed.iter().filter_map(|Failed { waiting, failures, .. }| {
         let first = failures.first()?;
         let attributed = plan.inlet.is_none().then(|| with_user(services, waiting)).flatten();
-        let message =
-            envelope::seal(&flow.client_id, attributed.as_ref().unwrap_or(waiting), Some(&first.why));
+        let waiting = attributed.as_ref().unwrap_or(waiting);
+        if is_observer && let Some(owner) = services.cluster.offender(&flow.name, &waiting.arrival) {
+            flow.counters
+                .dropped(1, &format!("{STORE_FULL}. Most are from {owner}, whose failed rows are dropped"));
+            return None;
+        }
+        let message = envelope::seal(&flow.client_id, waiting, Some(&first.why));
         Some(FlowLetter { message, timestamp_ms: waiting.arrival.at_ms, attempts: first.attempts })
     });
     let (mut letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
-    loop {
-        let contention = plan.inlet.is_none().then(|| flow.publishers.contention());
+    while !letters.is_empty() {
         match services.cluster.bury(&flow.name, letters.clone(), contention).await {
             Ok(0) => return,
             // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.

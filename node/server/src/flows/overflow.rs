@@ -63,18 +63,30 @@ impl DeadLetterOverflow {
         login.map(|login| login.user).filter(|user| !user.is_empty())
     }
 
-    /// The offender as which a publisher is refused.
+    pub fn offender(
+        &self,
+        flow: &str,
+        tenant: Option<&str>,
+        client: &str,
+        user: Option<&str>,
+    ) -> Option<Owner> {
+        let tallies = self.tallies.lock();
+        let shares = &tallies.get(flow)?.shares;
+        shares.offender(client, user).or_else(|| shares.offending_tenant(tenant)).cloned()
+    }
+
+    /// The offender as which a publisher is refused. For it, the queue is full with the exempt letters included.
     pub fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner> {
-        let (offender, has_overflowed) =
-            self.tallies.lock().get(flow).and_then(|Tally { shares, .. }| {
-                let tenant = || shares.offending_tenant(mqtt::tenant::of_topic(topic));
-                Some((shares.offender(client, user).or_else(tenant)?.clone(), shares.has_overflowed()))
-            })?;
-        // An offender that has the flow to itself is buffered, but must leave room for the next publisher.
-        // Only the replicated queue needs that: a node's buffer makes room by dropping its oldest.
-        let queued =
-            self.broker.state().work_queues().get(&flow_queue(flow)).map_or(0, |queue| queue.size().bytes);
-        (has_overflowed || queued >= self.max_bytes / 2).then_some(offender)
+        let offender = self.offender(flow, mqtt::tenant::of_topic(topic), client, user)?;
+        let (queued, dead) = self.bytes_of(flow);
+        (queued + dead >= self.max_bytes).then_some(offender)
+    }
+
+    /// The size of the backlog, and of the dead letters.
+    fn bytes_of(&self, flow: &str) -> (u64, u64) {
+        let state = self.broker.state();
+        let queue = state.work_queues().get(&flow_queue(flow));
+        queue.map_or((0, 0), |queue| (queue.size().bytes, queue.dead.size().bytes))
     }
 
     /// The `max_bytes` of a command that stores dead letters; `None`: there is no room.
@@ -86,12 +98,7 @@ impl DeadLetterOverflow {
             None => 0,
         };
         let exempt = exempt.min(self.max_bytes * EXEMPT_PER_QUEUE_LIMIT);
-        let held = self
-            .broker
-            .state()
-            .work_queues()
-            .get(&flow_queue(flow))
-            .map_or(0, |queue| queue.dead.size().bytes);
+        let (_, held) = self.bytes_of(flow);
         (held < limit + exempt).then_some(self.max_bytes + exempt * FLOW_DEAD_SHARE)
     }
 
@@ -100,6 +107,8 @@ impl DeadLetterOverflow {
         if self.broker.state().is_flow_out_of_disk(flow) {
             return Ok(0);
         }
+        // An offender that has the flow to itself is buffered, but must leave room for the next publisher.
+        let local = if self.bytes_of(flow).0 >= self.max_bytes / 2 { Contention::ALL } else { local };
         loop {
             let Contention { clients, owners, tenants } = tally.contention;
             let contention = Contention {

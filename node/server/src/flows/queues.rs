@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use accounting::Owner;
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
-use flows::{Amount, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
+use flows::{Amount, Arrival, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
 use futures::future::{BoxFuture, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
@@ -299,6 +299,15 @@ impl Cluster for Queues {
 
     fn has_full_dead_letters(&self) -> bool {
         self.0.overflow.is_active()
+    }
+
+    fn offender(&self, flow: &str, arrival: &Arrival) -> Option<Owner> {
+        self.0.overflow.offender(
+            flow,
+            arrival.tenant(),
+            &arrival.message.publisher,
+            arrival.username.as_deref(),
+        )
     }
 
     fn suspended(&self, flow: &str, topic: &str, client: &str, user: Option<&str>) -> Option<Owner> {
