@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mqtt::topic;
 
 use super::Lowered;
+use super::decode_once::DECODERS;
 use super::names::Names;
 use crate::budget::Budget;
 use crate::fields::Field;
@@ -129,7 +130,8 @@ impl Names {
             }
             _ => None,
         };
-        Ok(Expr::Call(Call { function, arguments, regex, span }.into()))
+        let call = Expr::Call(Call { function, arguments, regex, span }.into());
+        Ok(if self.has_elements && DECODERS.contains(&name) { self.decode_once(name, call) } else { call })
     }
 
     /// Fields that are written like functions: `topic(2)`, `payload('a.b')`.

@@ -1,5 +1,6 @@
 //! Makes a plan of a statement: finds what each name means, and refuses what cannot be.
 
+mod decode_once;
 mod expression;
 mod names;
 mod portable;
@@ -30,6 +31,7 @@ pub fn lower(text: &str, query: Query, mut warnings: Vec<Warning>) -> Lowered<Pl
     }
     let mut names = Names::new(&sources);
     let is_foreach = !query.foreach.is_empty();
+    names.has_elements = is_foreach || !query.unnest.is_empty();
     let (mut arrays, mut filter) = (Vec::new(), None);
     if is_foreach {
         let last = names.bind(query.foreach)?;

@@ -25,6 +25,10 @@ pub struct Names {
     /// The ways to all members of the payload, by their numbers.
     pub ways: Vec<Box<[Step]>>,
     pub bound: Vec<Expr>,
+    /// See [`Self::decode_once`].
+    pub decoded: HashMap<String, Expr>,
+    /// Whether the statement expands an array.
+    pub has_elements: bool,
     pub keeps_columns: bool,
     /// The size of the regular expressions that were compiled so far.
     pub regex_bytes: usize,
@@ -54,6 +58,8 @@ impl Names {
             numbers: HashMap::new(),
             ways: Vec::new(),
             bound: Vec::new(),
+            decoded: HashMap::new(),
+            has_elements: false,
             keeps_columns: false,
             regex_bytes: 0,
             message_types: Vec::new(),

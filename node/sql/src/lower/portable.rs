@@ -46,7 +46,7 @@ impl Known {
     }
 }
 
-fn is_volatile(call: &Call) -> bool {
+pub fn is_volatile(call: &Call) -> bool {
     let name = call.function.name;
     name == "random"
         || name.starts_with("now_")

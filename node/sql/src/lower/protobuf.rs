@@ -28,21 +28,11 @@ impl Names {
         };
         let (schema, message) = (literal(schema, "schema")?, literal(message, "message")?);
         let payload = self.expression(payload)?;
-        let is_whole_payload = matches!(payload, Expr::Payload);
-        let decoded_earlier = self.bound.iter().position(|bound| match bound {
-            Expr::Protobuf(of, known, _) => {
-                matches!(**of, Expr::Payload) && *known.schema == *schema && *known.message == *message
-            }
-            _ => false,
-        });
-        if let Some(number) = decoded_earlier.filter(|_| is_whole_payload) {
-            return Ok(Some(Expr::Bound(number)));
-        }
+        let decoder = format!("protobuf_decode {schema:?} {message:?}");
         let message = Arc::new(MessageRef::new(schema, message, span.start));
         self.message_types.push(message.clone());
         let call = Expr::Protobuf(payload.into(), message, span);
-        // Otherwise every column of every row would decode the payload again.
-        Ok(Some(if is_whole_payload { self.cached(call) } else { call }))
+        Ok(Some(self.decode_once(&decoder, call)))
     }
 }
 

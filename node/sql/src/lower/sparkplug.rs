@@ -13,14 +13,6 @@ impl Names {
         };
         self.decodes_sparkplug = true;
         let payload = self.expression(payload)?;
-        if !matches!(payload, Expr::Payload) {
-            return Ok(Expr::Sparkplug(payload.into(), span));
-        }
-        // Otherwise every column of every row would decode the payload again.
-        let is_same = |bound: &Expr| matches!(bound, Expr::Sparkplug(of, _) if matches!(**of, Expr::Payload));
-        Ok(match self.bound.iter().position(is_same) {
-            Some(number) => Expr::Bound(number),
-            None => self.cached(Expr::Sparkplug(payload.into(), span)),
-        })
+        Ok(self.decode_once("sparkplug_decode", Expr::Sparkplug(payload.into(), span)))
     }
 }

@@ -1,7 +1,10 @@
 //! `sparkplug_decode`, on payloads that are put together field by field.
 
+use std::io::Read;
 use std::sync::Arc;
 
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use proptest::prelude::*;
 use prost::encoding::encode_varint;
 use serde_json::{Value as Json, json};
@@ -188,6 +191,28 @@ fn a_payload_is_decoded_once_for_all_rows() {
         FROM "#" CROSS JOIN UNNEST(sparkplug_decode(payload).metrics) AS m"##;
     assert_eq!(run(sql, DATA, &payload, &[]), Ok(vec![json!({"seq": 7}); 5_000]));
     assert!(!Statement::parse(sql).expect("a statement").has_portable_filter());
+}
+
+fn read_all(mut encoder: impl Read) -> Vec<u8> {
+    let mut out = Vec::new();
+    encoder.read_to_end(&mut out).expect("in memory");
+    out
+}
+
+#[test]
+fn nested_decoders_run_once_for_all_rows() {
+    let payload = [metric(&[bytes(1, "m"), int(10, 1)]).repeat(5_000), int(3, 7)].concat();
+    let document = format!(r#"{{"seq":7,"metrics":{:?}}}"#, [0; 5_000]).into_bytes();
+    for (decoded, payload) in [
+        ("sparkplug_decode(gunzip(payload))", &payload),
+        ("sparkplug_decode(gunzip(coalesce(payload, '')))", &payload),
+        ("json_decode(gunzip(payload))", &document),
+    ] {
+        let sql =
+            format!(r##"SELECT {decoded}.seq AS seq FROM "#" CROSS JOIN UNNEST({decoded}.metrics) AS m"##);
+        let packed = read_all(GzEncoder::new(&payload[..], Compression::fast()));
+        assert_eq!(run(&sql, DATA, &packed, &[]), Ok(vec![json!({"seq": 7}); 5_000]), "{decoded}");
+    }
 }
 
 #[test]
