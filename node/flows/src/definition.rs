@@ -7,7 +7,7 @@ use connectors::{Batching, Connector, Item, NAMES, Target};
 use mqtt::{Tenant, topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
-use sql::{Failed, Input, Row, Source, Statement, Template};
+use sql::{Failed, Input, Row, Rows, Source, Statement, Template};
 
 use super::Republish;
 use super::inflow::Inlet;
@@ -128,6 +128,9 @@ impl BadFlow {
     }
 }
 
+/// The [`Rows`] of a message, ready for the target.
+pub type Items = Vec<Result<Item, Failed>>;
+
 /// Where rows go.
 pub enum Destination {
     /// Another system.
@@ -199,20 +202,20 @@ impl Checked {
     /// The rows of a message or an event, as they go to the target.
     ///
     /// # Errors
-    /// The statement cannot be evaluated for it.
-    pub fn items(&self, input: &Input<'_>) -> Result<Vec<Item>, Failed> {
-        self.items_of(input, self.statement.rows(input)?)
+    /// The statement cannot be evaluated for it, or for any of its elements.
+    pub fn items(&self, input: &Input<'_>) -> Result<Items, Failed> {
+        self.items_of(input, self.statement.evaluate(input)?)
     }
 
-    pub(crate) fn items_of(&self, input: &Input<'_>, rows: Vec<Row>) -> Result<Vec<Item>, Failed> {
-        for row in rows.iter().filter(|row| row.size_bytes() > SMALL_ROW_BYTES) {
+    pub(crate) fn items_of(&self, input: &Input<'_>, rows: Rows) -> Result<Items, Failed> {
+        for row in rows.iter().flatten().filter(|row| row.size_bytes() > SMALL_ROW_BYTES) {
             self.templates.iter().try_for_each(|template| template.check_size(row)).map_err(Failed)?;
         }
         let (topic, client_id): (Arc<str>, Arc<str>) = (input.topic.into(), input.client_id.into());
         let properties: Arc<[u8]> = input.properties.into();
         let tenant: Option<Tenant> =
             input.origin_tenant().filter(|_| self.tenant.is_none()).and_then(|name| name.parse().ok());
-        let item = |(at, row)| Item {
+        let item = |at: usize, row: Row| Item {
             id: if at == 0 { input.id.into() } else { format!("{}.{at}", input.id).into() },
             key: match &self.order_by {
                 Some(template) => template.render(&row).into(),
@@ -228,8 +231,9 @@ impl Checked {
             row,
         };
         let mut key_bytes = 0;
-        let bounded = rows.into_iter().enumerate().map(item).map(|item| {
-            key_bytes += self.order_by.as_ref().map_or(0, |_| item.key.len());
+        let bounded = rows.into_iter().enumerate().map(|(at, row)| {
+            let item = row.map(|row| item(at, row));
+            key_bytes += self.order_by.as_ref().and(item.as_ref().ok()).map_or(0, |item| item.key.len());
             if key_bytes > KEYS_MAX_BYTES {
                 return Err(Failed(format!(
                     "order_by expands to more than {KEYS_MAX_BYTES} bytes for one message"

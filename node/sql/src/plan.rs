@@ -35,6 +35,8 @@ pub struct Plan {
     pub has_portable_filter: bool,
     pub message_types: Vec<Arc<MessageRef>>,
     pub decodes_sparkplug: bool,
+    /// The call of `sparkplug_decode` whose metrics are the outer array. Each of those can fail by itself.
+    pub expanded_metrics: Option<Span>,
 }
 
 #[derive(Debug)]

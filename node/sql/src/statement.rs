@@ -27,6 +27,9 @@ impl From<Exceeded> for Failed {
     }
 }
 
+/// The rows of a message. An element that fails keeps its place, so that the others keep their IDs once it is repaired.
+pub type Rows = Vec<Result<Row, Failed>>;
+
 /// One SELECT or FOREACH.
 #[derive(Clone, Debug)]
 pub struct Statement(pub(crate) Arc<Plan>);
@@ -119,13 +122,21 @@ impl Statement {
     /// The rows of a message: none if the condition is not true, and one unless an array is expanded.
     ///
     /// # Errors
-    /// The statement cannot be evaluated for this message.
+    /// The statement cannot be evaluated for this message, or for one of its elements.
     pub fn rows(&self, input: &Input<'_>) -> Result<Vec<Row>, Failed> {
+        self.evaluate(input)?.into_iter().collect()
+    }
+
+    /// Like [`Self::rows`], but each element of an array fails by itself.
+    ///
+    /// # Errors
+    /// There is an error, and no sound row.
+    pub fn evaluate(&self, input: &Input<'_>) -> Result<Rows, Failed> {
         eval::rows(&self.0, input, &Budget::full(input.payload.len()))
     }
 
-    /// Like [`Self::rows`], within the budget of [`Self::try_matches`].
-    pub fn try_rows(&self, input: &Input<'_>) -> Option<Result<Vec<Row>, Failed>> {
+    /// Like [`Self::evaluate`], within the budget of [`Self::try_matches`].
+    pub fn try_evaluate(&self, input: &Input<'_>) -> Option<Result<Rows, Failed>> {
         inline(|budget| eval::rows(&self.0, input, budget))
     }
 }

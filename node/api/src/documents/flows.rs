@@ -143,7 +143,7 @@ pub struct FlowResult {
     pub rows: Vec<String>,
     /// A human-readable preview of what would be sent to the target. Nothing is sent.
     pub sent: Vec<String>,
-    /// Why there are no rows.
+    /// Why there are no rows, or why an element of an array has none.
     pub why: Option<String>,
 }
 

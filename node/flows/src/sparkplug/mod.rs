@@ -40,7 +40,9 @@ impl Candidates {
         let position = waiting.arrival.birth_position.unwrap_or(BirthPosition::Revision(0));
         let BirthLookup { current, later, is_evicted } = store.lookup(flow, topic, position);
         // Only an operator can know that a later birth has the same aliases, and says so by redriving.
-        let later = later.into_iter().filter(|_| waiting.is_redriven);
+        // Without its own birth, a message that was partly delivered would number its rows differently.
+        let is_renumbered = is_evicted && waiting.delivered.is_some();
+        let later = later.into_iter().filter(|_| waiting.is_redriven && !is_renumbered);
         Self { tables: current.into_iter().chain(later).collect(), is_evicted }
     }
 

@@ -191,6 +191,27 @@ async fn a_redriven_message_sends_only_the_rows_that_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_element_that_cannot_be_evaluated_costs_no_other_row() {
+    let target = Target::new(1, 10, []);
+    let (process, _dir) = start(&target, |_, checked| {
+        checked.statement =
+            Statement::parse(r#"FOREACH payload.all AS x DO 8 div x AS n FROM "t""#).expect("correct");
+    });
+    let id = waiting(process.keeper.origin(), 0, "").id;
+    let mut next = Waiting::matched(id, Arc::new(arrival(message("t", r#"{"all": [0, 2]}"#))));
+    for _ in ["first attempt", "redrive"] {
+        process.flow.queue.push(next);
+        process.wait_until_all_is_done().await;
+        let letter = process.cluster.buried.lock().pop().expect("a dead letter");
+        next = envelope::open(&process.flow.client_id, Id::default(), 0, letter.message);
+        let taken: Vec<_> =
+            target.taken.lock().iter().map(|item| format!("{} {}", item.id, number(item))).collect();
+        assert_eq!(taken, ["1-1-0.1 4"]);
+    }
+    process.die();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leaving_node_hands_over_what_it_has_not_delivered() {
     let target = Target::new(1, 10, [Answer::TakeSome(4), Answer::Hang]);
     let (process, _dir) = start(&target, |_, _| {});

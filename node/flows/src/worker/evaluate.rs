@@ -8,6 +8,7 @@ use sql::Input;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use util::env;
 
+use super::Failure;
 use crate::plan::Plan;
 use crate::publish::TOO_MANY_HOPS;
 use crate::sparkplug::Candidates;
@@ -21,8 +22,8 @@ const OVERSIZED_BYTES: usize = 8 << 20;
 const ROW_OVERHEAD_BYTES: usize = 256;
 
 pub(super) enum Evaluated {
-    /// Those that are not delivered yet, each with its index and size.
-    Rows(Vec<(Item, u32, usize)>),
+    /// Those that are not delivered yet, each with its index and size, and the elements that have failed.
+    Rows(Vec<(Item, u32, usize)>, Vec<Failure>),
     Unmatched,
     /// The condition cannot be evaluated, so nobody knows whether the message is for this flow.
     ConditionFailed(String),
@@ -33,7 +34,9 @@ pub(super) enum Evaluated {
 
 impl Evaluated {
     pub fn bytes(&self) -> usize {
-        if let Self::Rows(rows) = self { rows.iter().map(|(.., bytes)| bytes).sum() } else { 0 }
+        let Self::Rows(rows, failures) = self else { return 0 };
+        let failures = failures.iter().map(|failure| size_of::<Failure>() + failure.why.len());
+        rows.iter().map(|(.., bytes)| *bytes).chain(failures).sum()
     }
 }
 
@@ -116,7 +119,7 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
     let candidates = plan.births.as_deref().map(|store| Candidates::find(store, &plan.context.flow, waiting));
     let births = candidates.as_ref().map(Candidates::births).unwrap_or_default();
     let input = Input { births, ..arrival.input(&id, &plan.context.node, fields.as_ref()) };
-    let rows = match if is_inline { statement.try_rows(&input)? } else { statement.rows(&input) } {
+    let rows = match if is_inline { statement.try_evaluate(&input)? } else { statement.evaluate(&input) } {
         Ok(rows) if rows.is_empty() => return Some(Evaluated::Unmatched),
         Ok(rows) => rows,
         Err(failed) if waiting.is_matched || statement.decodes() => {
@@ -152,16 +155,19 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
         let properties = provenance.into_next_hop();
         if *properties != *arrival.message.properties {
             let properties: Arc<[u8]> = properties.into();
-            items.iter_mut().for_each(|item| item.properties = properties.clone());
+            items.iter_mut().flatten().for_each(|item| item.properties = properties.clone());
         }
     }
     // The rows share one copy of these.
     let mut shared_bytes = arrival.message.size_bytes() - arrival.message.payload.len();
     let undelivered = (0..).zip(items).filter(|(index, _)| !waiting.was_delivered(plan.checksum, *index));
-    let sized = undelivered.map(|(index, item)| {
+    let mut failures = Vec::new();
+    let sized = undelivered.filter_map(|(index, item)| {
+        let item =
+            item.map_err(|failed| failures.push(Failure { row: None, why: failed.0, attempts: 1 })).ok()?;
         let bytes =
             item.row.size_bytes() + item.key.len() + ROW_OVERHEAD_BYTES + std::mem::take(&mut shared_bytes);
-        (item, index, bytes)
+        Some((item, index, bytes))
     });
-    Some(Evaluated::Rows(sized.collect()))
+    Some(Evaluated::Rows(sized.collect(), failures))
 }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use util::env::{self, Instant};
 
 use super::evaluate::{self, Evaluated};
-use super::scheduler::{Batch, Next, Scheduler, Ticket};
+use super::scheduler::{Batch, Failure, Next, Scheduler, Ticket};
 use super::window::Window;
 use super::{GRACE, READ_BYTES, Services, dead_letters, read, read_max};
 use crate::flow::Flow;
@@ -192,9 +192,9 @@ impl<'a> Pipeline<'a> {
                 let bytes = evaluated.bytes();
                 let State { window, scheduler, .. } = &mut *self.state.lock();
                 match evaluated {
-                    Evaluated::Rows(rows) => {
+                    Evaluated::Rows(rows, failures) => {
                         let (is_oversized, now) = (permit.is_some(), env::now());
-                        window.evaluated(rows.len(), bytes, permit);
+                        window.evaluated(rows.len(), failures, bytes, permit);
                         for (item, index, bytes) in rows {
                             scheduler.push(item, Ticket::new(number, index, bytes), now);
                         }
@@ -204,9 +204,11 @@ impl<'a> Pipeline<'a> {
                         }
                     }
                     Evaluated::Unmatched | Evaluated::ConditionFailed(_) | Evaluated::Looping => {
-                        window.evaluated(0, 0, None)
+                        window.evaluated(0, Vec::new(), 0, None)
                     }
-                    Evaluated::Failed(why) => window.evaluation_failed(why),
+                    Evaluated::Failed(why) => {
+                        window.evaluated(0, vec![Failure { row: None, why, attempts: 1 }], 0, None)
+                    }
                 }
             }
             count += 1;
@@ -227,7 +229,9 @@ impl<'a> Pipeline<'a> {
 
     fn count(&self, waiting: &Waiting, evaluated: &Evaluated) {
         match evaluated {
-            Evaluated::Rows(_) | Evaluated::Failed(_) if !waiting.is_matched => self.flow.counters.matched(1),
+            Evaluated::Rows(..) | Evaluated::Failed(_) if !waiting.is_matched => {
+                self.flow.counters.matched(1)
+            }
             // No dead letter: a topic that also has other payloads would fill the store.
             Evaluated::ConditionFailed(why) => self.flow.counters.failed(why),
             // Nor here: anybody who has copied a seal could fill it.

@@ -168,23 +168,24 @@ impl Window {
     }
 
     /// The message that [`Self::unevaluated`] returned has so many rows to send. `permit` is held until it is done.
-    pub fn evaluated(&mut self, rows: usize, bytes: usize, permit: Option<OwnedSemaphorePermit>) {
+    pub fn evaluated(
+        &mut self,
+        rows: usize,
+        failures: Vec<Failure>,
+        bytes: usize,
+        permit: Option<OwnedSemaphorePermit>,
+    ) {
+        if rows == 0 && !failures.is_empty() {
+            self.failed.push_back(self.evaluated);
+        }
         let slot = self.slot(self.evaluated);
         slot.waiting.is_matched = true;
         (slot.open, slot.row_bytes, slot.permit) = (rows, bytes, permit);
-        (slot.is_done, slot.has_several_rows) = (rows == 0, rows > 1);
+        let outcomes = rows + failures.len();
+        (slot.is_done, slot.has_several_rows, slot.failures) = (outcomes == 0, outcomes > 1, failures);
         self.row_bytes += bytes;
         self.evaluated += 1;
         self.charge();
-    }
-
-    /// The message that [`Self::unevaluated`] returned cannot be made into rows.
-    pub fn evaluation_failed(&mut self, why: String) {
-        let slot = self.slot(self.evaluated);
-        slot.waiting.is_matched = true;
-        slot.failures.push(Failure { row: None, why, attempts: 1 });
-        self.failed.push_back(self.evaluated);
-        self.evaluated += 1;
     }
 
     /// `statement`: the checksum of the one that has made the rows.

@@ -39,7 +39,15 @@ impl Context<'_> {
                 _ => Val::Null,
             },
             Expr::Element(number) => frame.element(*number),
-            Expr::Bound(number) => self.bound(*number, frame)?,
+            Expr::Bound(number) => {
+                if let Some((_, failed)) =
+                    self.bound_failures.borrow().iter().find(|(other, _)| other == number)
+                {
+                    return Err(failed.clone());
+                }
+                let note = |failed: &Failed| self.bound_failures.borrow_mut().push((*number, failed.clone()));
+                self.bound(*number, frame).inspect_err(note)?
+            }
             Expr::Column(number) => self.column(*number, frame)?,
             Expr::Columns(numbers, way) => self.columns(numbers, way, frame)?,
             Expr::Get(value, parts) => {
@@ -134,7 +142,9 @@ impl Context<'_> {
             Expr::Case(case) => self.case(case, frame)?,
             Expr::Call(call) => self.call(call, frame)?,
             Expr::Sparkplug(payload, span) => {
-                sparkplug::decode(&self.eval(payload, frame)?, self.input, budget)
+                let is_expanded = self.plan.expanded_metrics.is_some_and(|call| call.start == span.start);
+                let failures = is_expanded.then_some(&self.metric_failures);
+                sparkplug::decode(&self.eval(payload, frame)?, self.input, budget, failures)
                     .map_err(|what| self.failed(*span, &what))?
                     .into()
             }

@@ -4,7 +4,7 @@ mod compare;
 mod expression;
 mod row;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::ControlFlow;
 
 use aws_lc_rs::digest::{Context as Digest, SHA256};
@@ -20,10 +20,12 @@ use crate::members::Found;
 use crate::parse::syntax::Span;
 use crate::plan::{Expr, Plan};
 use crate::val::Val;
-use crate::{Failed, Input, Row, Source, Value};
+use crate::{Failed, Input, Rows, Source, Value};
 
 /// The work of visiting an element of an array.
 const ELEMENT_WORK: usize = 100;
+/// The work of reporting an element's error.
+const FAILURE_WORK: usize = 1000;
 /// The work of deriving a random number.
 const RANDOM_WORK: usize = 1000;
 /// Longest part of a statement in an error, bytes.
@@ -36,6 +38,10 @@ struct Context<'a> {
     members: OnceCell<Result<Found<'a>, String>>,
     payload: OnceCell<Val<'a>>,
     bound: Vec<OnceCell<Value>>,
+    /// The bound values that have failed, so that each row does not compute them again.
+    bound_failures: RefCell<Vec<(usize, Failed)>>,
+    /// Why metrics are missing from the [outer array](Plan::expanded_metrics).
+    metric_failures: RefCell<Vec<String>>,
     budget: &'a Budget,
     seed: OnceCell<[u8; 32]>,
     random_numbers: Cell<u64>,
@@ -50,8 +56,8 @@ struct Frame<'f> {
     columns: Vec<OnceCell<Value>>,
 }
 
-/// Takes what a row is made of.
-type OnRow<'f> = dyn FnMut(&Context<'_>, &Frame<'_>) -> Result<ControlFlow<()>, Failed> + 'f;
+/// Takes what a row is made of, or why an element has no row.
+type OnRow<'f> = dyn FnMut(&Context<'_>, Result<&Frame<'_>, Failed>) -> Result<ControlFlow<()>, Failed> + 'f;
 
 /// Calls `found` with each row that the statement gives, until it breaks.
 fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -> Result<(), Failed> {
@@ -62,6 +68,8 @@ fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -
         members: OnceCell::new(),
         payload: OnceCell::new(),
         bound: plan.bound.iter().map(|_| OnceCell::new()).collect(),
+        bound_failures: RefCell::default(),
+        metric_failures: RefCell::default(),
         budget,
         seed: OnceCell::new(),
         random_numbers: Cell::new(0),
@@ -73,27 +81,41 @@ fn run(plan: &Plan, input: &Input<'_>, budget: &Budget, found: &mut OnRow<'_>) -
         return Ok(budget.check()?);
     }
     let _ = context.each(0, &frame, found)?;
+    if let Some(span) = plan.expanded_metrics {
+        for what in context.metric_failures.take() {
+            let _ = found(&context, Err(context.failed(span, &what)))?;
+        }
+    }
     Ok(budget.check()?)
 }
 
 pub fn matches(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<bool, Failed> {
-    let mut any = false;
-    run(plan, input, budget, &mut |_, _| {
-        any = true;
-        Ok(ControlFlow::Break(()))
+    let mut result = Ok(false);
+    run(plan, input, budget, &mut |_, frame| {
+        if frame.is_ok() || result == Ok(false) {
+            result = frame.map(|_| true);
+        }
+        Ok(if result.is_ok() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
-    Ok(any)
+    result
 }
 
-pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Vec<Row>, Failed> {
-    let mut rows = Vec::new();
+pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Rows, Failed> {
+    let mut rows = Rows::new();
     run(plan, input, budget, &mut |context, frame| {
         let mark = budget.mark();
-        budget.push(&mut rows, context.row(frame)?)?;
+        let row = match frame {
+            Ok(frame) => Ok(context.row(frame)?),
+            Err(failed) => budget.hold(failed.0.capacity()).map(|()| Err(failed))?,
+        };
+        budget.push(&mut rows, row)?;
         budget.keep(mark);
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(rows)
+    match rows.first() {
+        Some(Err(first)) if rows.iter().all(Result::is_err) => Err(first.clone()),
+        _ => Ok(rows),
+    }
 }
 
 pub fn takes(source: &Source, input: &Input<'_>) -> bool {
@@ -130,14 +152,24 @@ impl<'a> Context<'a> {
                 Some(after) => self.is_true(after, "the condition", frame)?,
                 None => true,
             };
-            return if holds { found(self, frame) } else { Ok(ControlFlow::Continue(())) };
+            return if holds { found(self, Ok(frame)) } else { Ok(ControlFlow::Continue(())) };
         };
         let mark = self.budget.mark();
         if let Val::List(elements) = self.eval(array, frame)?.parsed(self.budget) {
-            for element in elements.iter() {
+            let has_gaps = number == 0 && self.plan.expanded_metrics.is_some();
+            for element in elements.iter().filter(|element| !(has_gaps && matches!(element, Value::Null))) {
                 let inner = self.frame(Some(element), Some(frame));
                 self.budget.spend(ELEMENT_WORK + size_of_val(&*inner.columns))?;
-                if self.each(number + 1, &inner, found)?.is_break() {
+                let before = self.budget.mark();
+                let next = match self.each(number + 1, &inner, found) {
+                    Err(failed) if self.budget.check().is_ok() => {
+                        self.budget.rewind(before);
+                        self.budget.spend(FAILURE_WORK)?;
+                        found(self, Err(failed))?
+                    }
+                    next => next?,
+                };
+                if next.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }

@@ -67,6 +67,7 @@ pub fn lower(text: &str, query: Query, mut warnings: Vec<Warning>) -> Lowered<Pl
         warnings,
         local: names.local,
         members: crate::members::Members::new(names.ways),
+        expanded_metrics: arrays.first().and_then(|array| sparkplug::metrics_call(array, &names.bound)),
         bound: names.bound,
         before,
         arrays,

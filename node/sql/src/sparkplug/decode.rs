@@ -1,5 +1,6 @@
 //! Builds the value of a payload. Everything is charged before it is allocated.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use mqtt::sparkplug::{DeclaredMetric, MetricTable, Scope, Topic};
@@ -26,6 +27,8 @@ pub struct Decoder<'a> {
     pub budget: &'a Budget,
     pub topic: Option<Topic<'a>>,
     pub births: Births<'a>,
+    /// Whether an error has blamed the birth.
+    pub lacks_birth: Cell<bool>,
 }
 
 /// What a metric or a value inherits from those around it.
@@ -36,7 +39,11 @@ struct Enclosing<'a> {
     depth: usize,
 }
 
-impl Enclosing<'_> {
+impl<'a> Enclosing<'a> {
+    fn payload(table: Option<&'a MetricTable>, timestamp: Option<u64>) -> Self {
+        Self { declared: table.map(|table| (table, Scope::PAYLOAD)), timestamp, depth: 0 }
+    }
+
     fn deeper(self) -> Result<Self, String> {
         Ok(Self { depth: deeper(self.depth)?, ..self })
     }
@@ -48,6 +55,53 @@ fn uint(number: Option<u64>) -> Value {
 
 impl Decoder<'_> {
     pub fn payload(&self, message: &[u8], table: Option<&MetricTable>) -> Decoded {
+        self.payload_with(message, |timestamp| self.metrics(message, Enclosing::payload(table, timestamp)))
+    }
+
+    /// A metric that the first table cannot decode is null. If a later table can, the metric is appended, so that a redrive
+    /// does not renumber the rows that were delivered. Otherwise its error goes to `failures`.
+    pub fn payload_by_metric(
+        &self,
+        message: &[u8],
+        tables: &[Arc<MetricTable>],
+        failures: &mut Vec<String>,
+    ) -> Decoded {
+        let budget = self.budget;
+        self.payload_with(message, |timestamp| {
+            let decode = |metric: &[u8], table: Option<&Arc<MetricTable>>| {
+                self.metric(
+                    &Metric::read(metric, budget)?,
+                    Enclosing::payload(table.map(|table| &**table), timestamp),
+                )
+            };
+            let (mut metrics, mut failed) = (Vec::new(), Vec::new());
+            for field in repeated(message, METRICS, budget) {
+                let metric = field?.bytes()?;
+                let decoded = decode(metric, tables.first()).or_else(|error| {
+                    // A redrive gives the message its first birth, which can change every row.
+                    if tables.is_empty() && self.lacks_birth.get() {
+                        return Err(error);
+                    }
+                    budget.allocate(ALLOCATION + error.capacity())?;
+                    budget.push(&mut failed, (metric, error))?;
+                    Ok(Value::Null)
+                })?;
+                budget.push(&mut metrics, decoded)?;
+            }
+            for table in tables.iter().skip(1) {
+                failed.retain(|(metric, _)| {
+                    !decode(metric, Some(table))
+                        .is_ok_and(|decoded| budget.push(&mut metrics, decoded).is_ok())
+                });
+            }
+            failures.extend(failed.into_iter().map(|(_, error)| error));
+            budget.shrink(&mut metrics);
+            Ok(Value::List(metrics))
+        })
+    }
+
+    /// `metrics` gets the payload's timestamp.
+    fn payload_with(&self, message: &[u8], metrics: impl FnOnce(Option<u64>) -> Decoded) -> Decoded {
         let (mut timestamp, mut seq, mut uuid, mut body) = (None, None, None, None);
         for field in fields(message, self.budget) {
             let field = field?;
@@ -59,11 +113,10 @@ impl Decoder<'_> {
                 _ => {}
             }
         }
-        let around = Enclosing { declared: table.map(|table| (table, Scope::PAYLOAD)), timestamp, depth: 0 };
         self.object([
             ("timestamp", Some(uint(timestamp))),
             ("seq", Some(uint(seq))),
-            ("metrics", Some(self.metrics(message, around)?)),
+            ("metrics", Some(metrics(timestamp)?)),
             ("uuid", uuid.map(|uuid| text(uuid, self.budget)).transpose()?),
             ("body", body.map(|body| self.bytes(body)).transpose()?),
         ])
@@ -134,6 +187,7 @@ impl Decoder<'_> {
 
     /// Why the birth does not help, and what to do.
     fn missing_birth(&self) -> String {
+        self.lacks_birth.set(true);
         let Some(birth) = self.topic.map(|topic| topic.birth()) else {
             return "births are known only for topics of the form spBv1.0/GROUP/TYPE/NODE[/DEVICE]"
                 .to_owned();

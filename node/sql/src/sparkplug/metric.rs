@@ -77,7 +77,8 @@ fn declare(
     budget: &Budget,
 ) -> Option<()> {
     for field in repeated(message, METRICS, budget) {
-        let metric = Metric::read(field.ok()?.bytes().ok()?, budget).ok()?;
+        // A malformed metric stays undeclared, and fails by itself.
+        let Ok(metric) = Metric::read(field.ok()?.bytes().ok()?, budget) else { continue };
         let Some(name) = metric.name else { continue };
         if table.size_bytes() + name.len() > TABLE_BYTES_MAX {
             return None;
@@ -89,5 +90,5 @@ fn declare(
             declare(template, members, deeper(depth).ok()?, table, budget)?;
         }
     }
-    Some(())
+    budget.check().ok()
 }

@@ -5,6 +5,7 @@ mod decode;
 mod metric;
 mod wire;
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use mqtt::sparkplug::{MetricTable, Topic, is_state};
@@ -22,11 +23,17 @@ pub enum Births<'a> {
     Unknown,
     /// Its birth was replaced, and has been evicted since.
     Evicted,
-    /// The first one that fits the message applies.
+    /// The first one that fits the message, or the metric, applies.
     Candidates(&'a [Arc<MetricTable>]),
 }
 
-pub fn decode(payload: &Val<'_>, input: &Input<'_>, budget: &Budget) -> Result<Value, String> {
+/// With `failures`, a metric that cannot be decoded is null, and its error goes there.
+pub fn decode(
+    payload: &Val<'_>,
+    input: &Input<'_>,
+    budget: &Budget,
+    failures: Option<&RefCell<Vec<String>>>,
+) -> Result<Value, String> {
     let Input { topic, births, .. } = *input;
     budget.spend(4 * topic.len())?;
     if payload.is_null() || is_state(topic) {
@@ -34,11 +41,14 @@ pub fn decode(payload: &Val<'_>, input: &Input<'_>, budget: &Budget) -> Result<V
     }
     let payload = payload.as_bytes().ok_or_else(|| format!("expected bytes, got {}", payload.kind()))?;
     let (topic, mark) = (Topic::parse(topic), budget.mark());
-    let decoder = Decoder { budget, topic, births };
+    let decoder = Decoder { budget, topic, births, lacks_birth: false.into() };
     let tables = match births {
         Births::Candidates(tables) if topic.is_some_and(|topic| !topic.is_birth()) => tables,
         _ => &[],
     };
+    if let Some(failures) = failures {
+        return decoder.payload_by_metric(payload, tables, &mut failures.borrow_mut());
+    }
     let mut decoded = decoder.payload(payload, tables.first().map(|table| &**table));
     for table in tables.iter().skip(1) {
         if decoded.is_ok() {

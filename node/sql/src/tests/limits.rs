@@ -98,7 +98,7 @@ fn memory_is_bounded() {
         (doubling("json_decode(payload)", "map_put('a', @, map_put('b', @, @))"), b"{}".into()),
     ] {
         let (statement, input) = (statement(&sql), sample(&payload));
-        assert!(statement.try_rows(&input).is_none(), "{sql:.100}");
+        assert!(statement.try_evaluate(&input).is_none(), "{sql:.100}");
         let peak = peak_mib(|| {
             let why = statement.rows(&input).map(|rows| rows.len()).expect_err(&sql).0;
             assert!(why.contains("64 MiB") || why.contains("too much work"), "{sql:.100}: {why}");
@@ -152,7 +152,7 @@ fn work_is_bounded() {
         ),
     ] {
         let (statement, input) = (statement(&sql), sample(&payload));
-        assert!(statement.try_rows(&input).is_none(), "{sql:.100}");
+        assert!(statement.try_evaluate(&input).is_none(), "{sql:.100}");
         let rows = eval::rows(&statement.0, &input, &Budget::new(20_000_000, 64 << 20));
         let why = rows.map(|rows| rows.len()).expect_err(&sql).0;
         assert!(why.contains("too much work"), "{sql:.100}: {why}");
@@ -213,7 +213,7 @@ fn ordinary_messages_fit_the_inline_budget() {
     ] {
         let statement = statement(sql);
         assert_eq!(statement.try_matches(&input), Some(statement.matches(&input)), "{sql}");
-        assert_eq!(statement.try_rows(&input), Some(statement.rows(&input)), "{sql}");
+        assert_eq!(statement.try_evaluate(&input), Some(statement.evaluate(&input)), "{sql}");
     }
     let large = array("0", 100_000);
     let input = Input { payload: large.as_bytes(), ..input };
@@ -231,7 +231,7 @@ fn an_exhausted_budget_never_changes_a_result() {
         "SELECT e FROM \"#\", UNNEST('[1, 2]') AS e",
     ] {
         let (statement, input) = (statement(sql), sample(payload));
-        let expected = statement.rows(&input);
+        let expected = statement.evaluate(&input);
         assert!(expected.as_ref().is_ok_and(|rows| !rows.is_empty()), "{sql}: {expected:?}");
         for limit in (0..12_000).step_by(5) {
             for budget in [Budget::new(limit, usize::MAX), Budget::new(usize::MAX, limit)] {

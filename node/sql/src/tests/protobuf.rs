@@ -194,7 +194,7 @@ fn the_payload_is_decoded_once_for_all_columns_and_rows() {
     let payload = [encoded("name: 'oven'"), encoded("cells { no: 7 }").repeat(20_000)].concat();
     assert_eq!(rows(&statement, &payload), Ok(json!(vec![json!({"name": "oven", "n": 7}); 20_000])));
     assert!(
-        statement.try_rows(&sample(&from_python())).is_some(),
+        statement.try_evaluate(&sample(&from_python())).is_some(),
         "a typical message fits the inline budget"
     );
 
@@ -220,7 +220,7 @@ fn hostile_payloads_and_schemas_stay_within_the_budget() {
         (&hostile, delimited(1, b"").repeat(1 << 19)),
         (&hostile, delimited(2, &vec![0; 1 << 20])),
     ] {
-        assert!(statement.try_rows(&sample(&payload)).is_none());
+        assert!(statement.try_evaluate(&sample(&payload)).is_none());
         let peak = peak_mib(|| {
             let why = rows(statement, &payload).map(drop).unwrap_err();
             assert!(why.contains("64 MiB") || why.contains("too much work"), "{why}");

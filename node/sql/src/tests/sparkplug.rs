@@ -177,6 +177,49 @@ fn a_message_fails_rather_than_get_a_doubtful_name_or_value() {
     assert_eq!(found.expect("a later birth")[0]["name"], "next");
 }
 
+/// The column `v` of each row, or `!` for an element that has failed.
+fn outcomes(sql: &str, payload: &[u8], births: &[&[u8]]) -> String {
+    let tables: Vec<_> = births.iter().map(|birth| Arc::new(metric_table(birth).expect("a birth"))).collect();
+    let input = Input { topic: DATA, births: Births::Candidates(&tables), ..sample(payload) };
+    let statement = Statement::parse(sql).expect("a statement");
+    assert_eq!(statement.matches(&input), Ok(true));
+    let rows = statement.evaluate(&input).expect("some sound rows");
+    rows.iter().map(|row| row.as_ref().map_or("!".into(), |row| row.get("v").expect("v").to_text())).collect()
+}
+
+#[test]
+fn a_bad_metric_costs_only_itself_and_a_redrive_renumbers_no_row() {
+    let declared = |name: &[u8], alias| metric(&[bytes(1, name), int(2, alias), int(4, 1)]);
+    let birth = [declared(b"a", 1), declared(b"T\xfcr", 2), declared(b"c", 3)].concat();
+    let between = |bad: Vec<u8>| [metric(&[int(2, 1)]), bad, metric(&[int(2, 3)])].concat();
+    for sql in [
+        r##"SELECT m.name AS v FROM "#" CROSS JOIN UNNEST(sparkplug_decode(payload).metrics) AS m"##,
+        r##"FOREACH sparkplug_decode(payload) AS p, p.metrics AS m DO m.name AS v FROM "#""##,
+    ] {
+        for bad in [
+            metric(&[bytes(1, "text"), bytes(15, b"T\xfcr")]),
+            metric(&[bytes(1, b"T\xfcr")]),
+            metric(&[int(2, 2)]),
+            metric(&[int(2, 1), int(10, 300)]),
+            metric(&[int(4, 35)]),
+            bytes(2, [0xFF]),
+        ] {
+            assert_eq!(outcomes(sql, &between(bad), &[&birth]), "ac!");
+        }
+        assert_eq!(outcomes(sql, &between(metric(&[int(2, 9)])), &[&birth, &declared(b"b", 9)]), "acb");
+    }
+}
+
+#[test]
+fn an_element_that_fails_keeps_its_place() {
+    for (column, condition) in [("4 div n", "true"), ("4 div n", "4 div n > 0")] {
+        let sql = format!(
+            r##"SELECT {column} AS v FROM "#" CROSS JOIN UNNEST(payload.all) AS n WHERE {condition}"##
+        );
+        assert_eq!(outcomes(&sql, br#"{"all": [0, 1, 0, 2]}"#, &[]), "!4!2");
+    }
+}
+
 #[test]
 fn a_state_message_is_null() {
     let sql = r##"SELECT sparkplug_decode(payload) AS p FROM "#""##;

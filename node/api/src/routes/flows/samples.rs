@@ -135,10 +135,12 @@ fn result(
             nothing("the condition is not true, or the array is empty".to_owned())
         }
         Ok(items) => {
+            let failed = items.iter().find_map(|item| item.as_ref().err()).map(ToString::to_string);
+            let items: Vec<_> = items.into_iter().flatten().collect();
             spend(room, items.iter().map(|item| item.row.size_bytes()).sum())?;
             let sent = if has_target { checked.preview(&items) } else { Vec::new() };
             spend(room, sent.iter().map(String::len).sum())?;
-            FlowResult { rows: items.iter().map(|item| item.row.to_json()).collect(), sent, why: None }
+            FlowResult { rows: items.iter().map(|item| item.row.to_json()).collect(), sent, why: failed }
         }
     })
 }

@@ -8,7 +8,7 @@
 </script>
 
 <div role="status">
-  {#if result.why !== null}
+  {#if result.why !== null && result.rows.length === 0}
     <p><strong>{t.nothingSent}</strong> {result.why}</p>
   {:else}
     <p><strong>{t.wouldSend}</strong></p>
@@ -16,6 +16,7 @@
       <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
       <pre tabindex="0" role="region" aria-label={t.wouldSend}>{text}</pre>
     {/each}
+    {#if result.why !== null}<p>{result.why}</p>{/if}
     <details>
       <summary>{t.rows}</summary>
       {#each result.rows as row, at (at)}<pre>{indentJson(row) ?? row}</pre>{/each}
