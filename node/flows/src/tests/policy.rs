@@ -105,6 +105,29 @@ async fn probes_get_past_a_run_of_bad_rows_of_any_length() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_fails_in_every_scan_parks_its_key_only_once() {
+    for adjacent in [1, 3] {
+        let target = Target::new(1, 500, []);
+        let bad: Vec<u64> = (0..4_000).filter(|row| (50..50 + adjacent).contains(&(row % 100))).collect();
+        poison(&target, bad.iter().copied());
+        let (process, _dir) = start(&target, one_key);
+        process.push(0, 4_000);
+        finish(process, &target, 4_000, &bad, 60).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_with_a_known_error_does_not_condemn_the_backlog() {
+    let target = Target::new(1, 10, []);
+    poison(&target, [3].into_iter().chain(500..1_000));
+    let (process, _dir) = start(&target, one_key);
+    process.push(0, 1_000);
+    sleep(Duration::from_secs(600)).await;
+    poison(&target, []);
+    finish(process, &target, 1_000, &[3].into_iter().chain(500..516).collect::<Vec<_>>(), 40).await;
+}
+
 /// One row of another key gets through after the outage has begun.
 #[tokio::test(start_paused = true)]
 async fn one_success_condemns_at_most_one_row_of_a_key() {

@@ -4,6 +4,7 @@
 //! window        the messages that were read and are not acknowledged, and their memory
 //! evaluate      makes rows
 //! scheduler     the error policy: batches, retries and dead letters;  parked: who is to blame for a failure
+//!               known_failures: the errors that need no further proof
 //! linger        holds rows back until their batch is full
 //! tenant_lanes  sets aside the rows of a tenant that is full
 //! pipeline      runs all of that, and calls the target
@@ -12,6 +13,7 @@
 
 mod dead_letters;
 mod evaluate;
+mod known_failures;
 mod linger;
 mod parked;
 mod pipeline;

@@ -51,6 +51,10 @@ impl Evidence {
         self.last_started + 1
     }
 
+    pub fn suggests_outage(&self) -> bool {
+        self.parked_since_success >= OUTAGE_KEYS
+    }
+
     pub fn blame_target(&mut self) {
         (self.target_at_fault_until, self.delivered_rows_at_fault) =
             (self.next_serial(), self.delivered_rows);
@@ -98,7 +102,7 @@ impl Parked {
     fn has_evidence(&self, evidence: &Evidence) -> bool {
         let credit = evidence.delivered_rows - self.spent - i64::from(evidence.parked_since_success);
         evidence.last_success >= self.since
-            && evidence.parked_since_success < OUTAGE_KEYS
+            && !evidence.suggests_outage()
             && (credit > 0 || evidence.is_hurried)
     }
 
@@ -145,9 +149,19 @@ impl Parked {
     pub fn take_exhausted(&mut self, evidence: &Evidence) -> Option<Row> {
         let strikes_max = if self.follows_dead_letter { STRIKES_OF_SUCCESSOR } else { STRIKES_MAX };
         let is_out = self.strikes >= strikes_max;
-        let row = self
-            .rows
-            .pop_front_if(|(_, ticket)| is_out || ticket.isolated_failures >= ISOLATED_FAILURES_MAX)?;
+        self.rows
+            .front()
+            .filter(|(_, ticket)| is_out || ticket.isolated_failures >= ISOLATED_FAILURES_MAX)?;
+        self.take_first(evidence)
+    }
+
+    pub fn skip_backoff(&mut self) {
+        self.pause = Duration::ZERO;
+    }
+
+    /// Removes the first row, which becomes a dead letter.
+    pub fn take_first(&mut self, evidence: &Evidence) -> Option<Row> {
+        let row = self.rows.pop_front()?;
         (self.failures, self.strikes, self.pause, self.follows_dead_letter) = (0, 0, Duration::ZERO, true);
         self.spent = evidence.delivered_rows.min(self.spent + 1);
         Some(row)

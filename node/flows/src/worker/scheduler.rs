@@ -13,6 +13,7 @@ use std::time::Duration;
 use connectors::{Batching, Item, Outage, Outcome, Report};
 use util::env::Instant;
 
+use super::known_failures::KnownFailures;
 use super::linger::{Hold, Linger};
 use super::parked::{Evidence, Parked};
 use super::tenant_lanes::{Deferred, TenantLanes};
@@ -180,6 +181,7 @@ pub(crate) struct Scheduler {
     is_sticky: bool,
     linger: Linger,
     evidence: Evidence,
+    known: KnownFailures,
     /// Only for topic targets, which have a single lane.
     tenants: TenantLanes,
 }
@@ -193,6 +195,7 @@ impl Scheduler {
             is_sticky,
             linger: Linger::new(linger),
             evidence: Evidence::default(),
+            known: KnownFailures::default(),
             tenants: TenantLanes::default(),
         }
     }
@@ -374,7 +377,11 @@ impl Scheduler {
                     let is_overtaken = last_delivered.is_some_and(|last| last > at);
                     let (key, lane) = (item.key.clone(), ticket.lane);
                     let since = if is_overtaken { serial } else { self.evidence.next_serial() };
-                    let parked = Parked::new((item, failed(ticket, why)), since, &self.evidence, now);
+                    let is_known = self.known.contains(&key, &why, &self.evidence, now);
+                    let mut parked = Parked::new((item, failed(ticket, why)), since, &self.evidence, now);
+                    if is_known {
+                        parked.skip_backoff();
+                    }
                     self.evidence.parked_since_success += 1;
                     self.lanes[lane].parked.insert(key.clone(), parked);
                     self.lanes[lane].turns.push_back(key);
@@ -400,8 +407,9 @@ impl Scheduler {
             return Retried::default();
         };
         let (key, lane) = (item.key.clone(), ticket.lane);
+        let is_fast = now.duration_since(batch.began) < PROBE_FAILURE_WITHIN;
         // One probe at a time, for the key that holds up the window.
-        let may_probe = now.duration_since(batch.began) < PROBE_FAILURE_WITHIN
+        let may_probe = is_fast
             && (place > 0 || self.oldest_parked_message().is_none_or(|oldest| ticket.message <= oldest));
         let mut retried = Retried::default();
         let Some(parked) = self.lanes[lane].parked.get_mut(&key) else { return retried };
@@ -410,6 +418,9 @@ impl Scheduler {
             Outcome::Pending => parked.rows.insert(place, (item, ticket)),
             Outcome::Delivered => {
                 if let Some(overtaken) = parked.take_overtaken(place) {
+                    for why in overtaken.iter().filter_map(|(_, ticket)| ticket.error.as_deref()) {
+                        self.known.learn(&key, why, &self.evidence, now);
+                    }
                     retried.settled.extend(overtaken.into_iter().map(dead));
                     self.lanes[lane].unpark(&key);
                 }
@@ -425,10 +436,15 @@ impl Scheduler {
                 }
             }
             Outcome::Failed(why) | Outcome::FailedWithOthers(why) => {
-                parked.rows.insert(place, (item, failed(ticket, why)));
-                if place == 0 {
+                parked.rows.insert(place, (item, failed(ticket, why.clone())));
+                if place == 0 && is_fast && self.known.condemns(&key, &why, &self.evidence, now) {
+                    retried.settled.extend(parked.take_first(&self.evidence).map(dead));
+                } else if place == 0 {
                     retried.is_strike = parked.count_failure(&self.evidence);
-                    retried.settled.extend(parked.take_exhausted(&self.evidence).map(dead));
+                    if let Some(row) = parked.take_exhausted(&self.evidence) {
+                        self.known.learn(&key, &why, &self.evidence, now);
+                        retried.settled.push(dead(row));
+                    }
                 }
                 retried.is_probing = may_probe && parked.probe_after(place, &self.evidence);
                 if parked.rows.is_empty() {
