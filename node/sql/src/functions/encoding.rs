@@ -7,7 +7,9 @@ use base64::Engine as _;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use flate2::Compression;
-use flate2::read::{DeflateDecoder, DeflateEncoder, GzDecoder, GzEncoder, ZlibDecoder, ZlibEncoder};
+use flate2::read::{
+    DeflateDecoder, DeflateEncoder, GzDecoder, GzEncoder, MultiGzDecoder, ZlibDecoder, ZlibEncoder,
+};
 use md5::{Digest as _, Md5};
 
 use super::{Arguments, Function, function, of_null};
@@ -131,11 +133,27 @@ fn deflate<'s>(mut arguments: Arguments<'_, 's>, codec: Codec) -> Result<Val<'s>
 }
 
 fn inflate<'s>(mut arguments: Arguments<'_, 's>, codec: Codec) -> Result<Val<'s>, String> {
-    let (data, budget) = (arguments.bytes(0)?, arguments.budget);
+    decompress(&arguments.bytes(0)?, codec, arguments.budget)
+}
+
+/// Decompresses gzip, zlib or raw DEFLATE, by its header.
+pub fn decompress_any(data: &[u8], budget: &Budget) -> Result<Val<'static>, String> {
+    let codec: Codec = match *data {
+        [0x1f, 0x8b, ..] => |data| Box::new(MultiGzDecoder::new(data)),
+        // [RFC 1950, 2.2]
+        [method, flags, ..] if method & 15 == 8 && u16::from_be_bytes([method, flags]).is_multiple_of(31) => {
+            |data| Box::new(ZlibDecoder::new(data))
+        }
+        _ => |data| Box::new(DeflateDecoder::new(data)),
+    };
+    decompress(data, codec, budget)
+}
+
+fn decompress<'s>(data: &[u8], codec: Codec, budget: &Budget) -> Result<Val<'s>, String> {
     budget.hold(INFLATE_BYTES)?;
     budget.spend(data.len().saturating_mul(INFLATE_WORK).saturating_add(INFLATE_BYTES / 16))?;
-    budget.spend(fixed_blocks_max(&data).saturating_mul(BLOCK_WORK))?;
-    read(codec(&data), budget)
+    budget.spend(fixed_blocks_max(data).saturating_mul(BLOCK_WORK))?;
+    read(codec(data), budget)
 }
 
 /// An upper bound on the non-final fixed-Huffman blocks, which can be as short as ten bits and produce no output to charge

@@ -14,6 +14,7 @@ mod types;
 use std::borrow::Cow;
 use std::fmt;
 
+pub use encoding::decompress_any;
 pub use number::parse as number_of;
 pub use types::{bool_of, join};
 

@@ -7,6 +7,7 @@ use mqtt::sparkplug::{DeclaredMetric, MetricTable, Scope, Topic};
 
 use super::Births;
 use super::datatype::{self, DataType, Encoding, Number, Raw, list, text};
+use super::header::Header;
 use super::metric::{METRICS, Metric, deeper};
 use super::wire::{fields, malformed, repeated, utf8, varint};
 use crate::Value;
@@ -25,6 +26,7 @@ type Members = Vec<(Arc<str>, Value)>;
 
 pub struct Decoder<'a> {
     pub budget: &'a Budget,
+    pub header: Header<'a>,
     pub topic: Option<Topic<'a>>,
     pub births: Births<'a>,
     /// Whether an error has blamed the birth.
@@ -55,7 +57,7 @@ fn uint(number: Option<u64>) -> Value {
 
 impl Decoder<'_> {
     pub fn payload(&self, message: &[u8], table: Option<&MetricTable>) -> Decoded {
-        self.payload_with(message, |timestamp| self.metrics(message, Enclosing::payload(table, timestamp)))
+        self.with_header(self.metrics(message, Enclosing::payload(table, self.header.timestamp))?)
     }
 
     /// A metric that the first table cannot decode is null. If a later table can, the metric is appended, so that a redrive
@@ -66,57 +68,43 @@ impl Decoder<'_> {
         tables: &[Arc<MetricTable>],
         failures: &mut Vec<String>,
     ) -> Decoded {
-        let budget = self.budget;
-        self.payload_with(message, |timestamp| {
-            let decode = |metric: &[u8], table: Option<&Arc<MetricTable>>| {
-                self.metric(
-                    &Metric::read(metric, budget)?,
-                    Enclosing::payload(table.map(|table| &**table), timestamp),
-                )
-            };
-            let (mut metrics, mut failed) = (Vec::new(), Vec::new());
-            for field in repeated(message, METRICS, budget) {
-                let metric = field?.bytes()?;
-                let decoded = decode(metric, tables.first()).or_else(|error| {
-                    // A redrive gives the message its first birth, which can change every row.
-                    if tables.is_empty() && self.lacks_birth.get() {
-                        return Err(error);
-                    }
-                    budget.allocate(ALLOCATION + error.capacity())?;
-                    budget.push(&mut failed, (metric, error))?;
-                    Ok(Value::Null)
-                })?;
-                budget.push(&mut metrics, decoded)?;
-            }
-            for table in tables.iter().skip(1) {
-                failed.retain(|(metric, _)| {
-                    !decode(metric, Some(table))
-                        .is_ok_and(|decoded| budget.push(&mut metrics, decoded).is_ok())
-                });
-            }
-            failures.extend(failed.into_iter().map(|(_, error)| error));
-            budget.shrink(&mut metrics);
-            Ok(Value::List(metrics))
-        })
+        let (budget, timestamp) = (self.budget, self.header.timestamp);
+        let decode = |metric: &[u8], table: Option<&Arc<MetricTable>>| {
+            self.metric(
+                &Metric::read(metric, budget)?,
+                Enclosing::payload(table.map(|table| &**table), timestamp),
+            )
+        };
+        let (mut metrics, mut failed) = (Vec::new(), Vec::new());
+        for field in repeated(message, METRICS, budget) {
+            let metric = field?.bytes()?;
+            let decoded = decode(metric, tables.first()).or_else(|error| {
+                // A redrive gives the message its first birth, which can change every row.
+                if tables.is_empty() && self.lacks_birth.get() {
+                    return Err(error);
+                }
+                budget.allocate(ALLOCATION + error.capacity())?;
+                budget.push(&mut failed, (metric, error))?;
+                Ok(Value::Null)
+            })?;
+            budget.push(&mut metrics, decoded)?;
+        }
+        for table in tables.iter().skip(1) {
+            failed.retain(|(metric, _)| {
+                !decode(metric, Some(table)).is_ok_and(|decoded| budget.push(&mut metrics, decoded).is_ok())
+            });
+        }
+        failures.extend(failed.into_iter().map(|(_, error)| error));
+        budget.shrink(&mut metrics);
+        self.with_header(Value::List(metrics))
     }
 
-    /// `metrics` gets the payload's timestamp.
-    fn payload_with(&self, message: &[u8], metrics: impl FnOnce(Option<u64>) -> Decoded) -> Decoded {
-        let (mut timestamp, mut seq, mut uuid, mut body) = (None, None, None, None);
-        for field in fields(message, self.budget) {
-            let field = field?;
-            match field.number {
-                1 => timestamp = Some(field.uint()?),
-                3 => seq = Some(field.uint()?),
-                4 => uuid = Some(field.text(self.budget)?),
-                5 => body = Some(field.bytes()?),
-                _ => {}
-            }
-        }
+    fn with_header(&self, metrics: Value) -> Decoded {
+        let Header { timestamp, seq, uuid, body } = self.header;
         self.object([
             ("timestamp", Some(uint(timestamp))),
             ("seq", Some(uint(seq))),
-            ("metrics", Some(metrics(timestamp)?)),
+            ("metrics", Some(metrics)),
             ("uuid", uuid.map(|uuid| text(uuid, self.budget)).transpose()?),
             ("body", body.map(|body| self.bytes(body)).transpose()?),
         ])

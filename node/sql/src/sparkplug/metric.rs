@@ -3,6 +3,7 @@
 use mqtt::sparkplug::{MetricTable, Scope};
 
 use super::datatype::Raw;
+use super::header::Header;
 use super::wire::{fields, malformed, repeated};
 use crate::budget::Budget;
 
@@ -65,7 +66,15 @@ pub fn deeper(depth: usize) -> Result<usize, String> {
 /// What a birth declares. `None`: it is malformed or too large.
 pub fn metric_table(birth: &[u8]) -> Option<MetricTable> {
     let mut table = MetricTable::default();
-    declare(birth, Scope::PAYLOAD, 0, &mut table, &Budget::new(TABLE_WORK_MAX, 0))?;
+    let budget = Budget::new(2 * TABLE_WORK_MAX, 4 * TABLE_BYTES_MAX);
+    let inner = Header::read(birth, &budget).unwrap_or_default().decompress(&budget).ok()?;
+    declare(
+        inner.as_bytes().unwrap_or(birth),
+        Scope::PAYLOAD,
+        0,
+        &mut table,
+        &Budget::new(TABLE_WORK_MAX, 0),
+    )?;
     Some(table.indexed())
 }
 

@@ -2,6 +2,7 @@
 
 mod datatype;
 mod decode;
+mod header;
 mod metric;
 mod wire;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use mqtt::sparkplug::{MetricTable, Topic, is_state};
 
 use self::decode::Decoder;
+use self::header::Header;
 pub use self::metric::metric_table;
 use crate::budget::Budget;
 use crate::val::Val;
@@ -40,8 +42,14 @@ pub fn decode(
         return Ok(Value::Null);
     }
     let payload = payload.as_bytes().ok_or_else(|| format!("expected bytes, got {}", payload.kind()))?;
+    let header = Header::read(payload, budget)?;
+    let inner = header.decompress(budget)?;
+    let (header, payload) = match inner.as_bytes() {
+        Some(inner) => (header.with_inner(inner, budget)?, inner),
+        None => (header, payload),
+    };
     let (topic, mark) = (Topic::parse(topic), budget.mark());
-    let decoder = Decoder { budget, topic, births, lacks_birth: false.into() };
+    let decoder = Decoder { budget, header, topic, births, lacks_birth: false.into() };
     let tables = match births {
         Births::Candidates(tables) if topic.is_some_and(|topic| !topic.is_birth()) => tables,
         _ => &[],

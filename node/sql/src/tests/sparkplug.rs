@@ -4,7 +4,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use flate2::Compression;
-use flate2::read::GzEncoder;
+use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
 use proptest::prelude::*;
 use prost::encoding::encode_varint;
 use serde_json::{Value as Json, json};
@@ -240,6 +240,34 @@ fn read_all(mut encoder: impl Read) -> Vec<u8> {
     let mut out = Vec::new();
     encoder.read_to_end(&mut out).expect("in memory");
     out
+}
+
+#[test]
+fn compressed_births_and_data_are_decoded() {
+    let wrap = |body: Vec<u8>| {
+        [bytes(4, "SPBV1.0_COMPRESSED"), bytes(5, body), metric(&[bytes(1, "algorithm")])].concat()
+    };
+    let packed = |inner: &[u8]| {
+        let level = Compression::fast();
+        [
+            read_all(GzEncoder::new(inner, level)),
+            read_all(ZlibEncoder::new(inner, level)),
+            read_all(DeflateEncoder::new(inner, level)),
+        ]
+        .map(wrap)
+    };
+    let (birth, data) = (
+        metric(&[bytes(1, "t"), int(2, 1), int(4, 1)]),
+        [int(1, 9), metric(&[int(2, 1), int(10, 0xFF)])].concat(),
+    );
+    for (birth, data) in packed(&birth).iter().zip(packed(&data)) {
+        let expected = json!({"name": "t", "alias": 1, "timestamp": 9, "datatype": "Int8", "value": -1});
+        assert_eq!(metrics(&data, &[birth]), Ok(vec![expected]));
+        assert!(metrics(&packed(&data)[0], &[]).expect_err("nested").contains("twice"));
+    }
+    let members = read_all(GzEncoder::new(&birth[..], Compression::fast())).repeat(2);
+    assert_eq!(metrics(&wrap(members), &[]).map(|rows| rows.len()), Ok(2));
+    assert!(metrics(&wrap(vec![0xFF; 9]), &[]).expect_err("corrupt").contains("cannot decompress"));
 }
 
 #[test]
