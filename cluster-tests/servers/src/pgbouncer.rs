@@ -11,6 +11,10 @@ pub struct PgBouncer {
 impl PgBouncer {
     /// Starts a pooler for all databases of a server; `None` if this machine has no PgBouncer.
     pub fn start(postgres: &Postgres) -> Option<Self> {
+        Self::start_in(postgres, "transaction")
+    }
+
+    pub fn start_in(postgres: &Postgres, pool_mode: &str) -> Option<Self> {
         let pgbouncer = program("pgbouncer")?;
         let mut sandbox = Sandbox::create();
         let address = sandbox.address();
@@ -18,7 +22,7 @@ impl PgBouncer {
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={}\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\n\
-             auth_type = scram-sha-256\nauth_file = {}\npool_mode = transaction\nserver_round_robin = 1\n",
+             auth_type = scram-sha-256\nauth_file = {}\npool_mode = {pool_mode}\nserver_round_robin = 1\n",
             postgres.server.address.port(),
             address.port(),
             users.display(),

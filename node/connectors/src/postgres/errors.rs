@@ -80,6 +80,7 @@ pub fn told(error: &Error) -> String {
     };
     let (code, message) = (answer.code().code(), answer.message());
     let hint = match code {
+        "08P01" if message.contains("statement pooling") => ": the option sql needs pool_mode = transaction",
         "28P01" => ": correct the user in the URL, or the secret",
         "28000" if message.contains("no encryption") => ": add ?sslmode=require to the URL",
         "28000" => ": allow this user and node in pg_hba.conf",

@@ -59,6 +59,8 @@ struct Postgres {
     context: Arc<Context>,
     /// See [`session`]. Never reset, because a pooler's server connections may differ.
     needs_overrides: bool,
+    /// Whether transaction blocks work; `None`: none has been needed yet.
+    has_transactions: Option<bool>,
 }
 
 impl Postgres {
@@ -89,10 +91,33 @@ impl Postgres {
         .await
     }
 
+    /// A pooler in statement mode refuses BEGIN, but still runs what is pipelined behind it. So it is first tried alone.
+    async fn has_transactions(&mut self) -> Result<bool, String> {
+        if let Some(known) = self.has_transactions {
+            return Ok(known);
+        }
+        let client = self.client();
+        let works = self
+            .within(client.batch_execute("BEGIN").and_then(|()| client.batch_execute("COMMIT")))
+            .await?
+            .is_ok();
+        if !works {
+            // The pooler has closed the connection.
+            self.connection = Connection::open(&self.plan.server, self.plan.timeout, &self.context).await?;
+            if self.within(session::lacks_array_nulls(self.client())).await?.map_err(|error| told(&error))? {
+                return Err(
+                    "array_nulls is off, which a pooler in statement mode cannot override: turn it on"
+                        .to_owned(),
+                );
+            }
+        }
+        Ok(*self.has_transactions.insert(works))
+    }
+
     /// Runs the requests as one transaction, in one round trip. Returns the number of affected rows.
     async fn commit<'a>(&'a self, mut requests: Vec<Request<'a>>) -> Timed<u64> {
         // A pooler in statement mode refuses transaction blocks, so there is none unless it is needed.
-        if self.needs_overrides || requests.len() > 1 {
+        if (self.needs_overrides && self.has_transactions != Some(false)) || requests.len() > 1 {
             let begin = if self.needs_overrides { session::BEGIN_WITH_OVERRIDES } else { "BEGIN" };
             // After an error COMMIT rolls back.
             requests.insert(0, Box::pin(self.client().batch_execute(begin).map_ok(|()| 0)));
@@ -143,8 +168,13 @@ impl Database for Postgres {
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
         let connection = Connection::open(&plan.server, plan.timeout, context).await?;
-        let mut this =
-            Self { connection, plan: plan.clone(), context: context.clone(), needs_overrides: false };
+        let mut this = Self {
+            connection,
+            plan: plan.clone(),
+            context: context.clone(),
+            needs_overrides: false,
+            has_transactions: None,
+        };
         if let Some(table) = plan.hypertable() {
             let found = this.within(timescale::inspect(this.client(), table)).await?;
             if let Some(warning) = found.map_err(|error| told(&error))?.verdict(table)? {
@@ -197,6 +227,9 @@ impl Database for Postgres {
         if !into.key.is_empty() {
             let key: Vec<_> = into.key.iter().map(|name| Dialect::Postgres.quote(name)).collect();
             sql.push_str(&format!(" ON CONFLICT ({}) DO NOTHING", key.join(", ")));
+        }
+        if self.needs_overrides && !self.has_transactions().await.map_err(Refusal::Unavailable)? {
+            sql.push_str(session::RETURNING_OVERRIDE);
         }
         let inserting = self.commit(vec![execute(self.client(), &sql, parameters)]);
         let describing = async {

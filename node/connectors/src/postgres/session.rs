@@ -14,6 +14,14 @@ use crate::table::Refusal;
 pub const BEGIN_WITH_OVERRIDES: &str = "BEGIN; SET LOCAL array_nulls = on; \
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
 
+/// Overrides `synchronous_commit` within an INSERT, where there can be no transaction block.
+pub const RETURNING_OVERRIDE: &str = " RETURNING CASE current_setting('synchronous_commit') \
+    WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
+
+pub async fn lacks_array_nulls(client: &Client) -> Result<bool, Error> {
+    Ok(!client.query_typed("SELECT 1 WHERE current_setting('array_nulls') = 'off'", &[]).await?.is_empty())
+}
+
 /// Waits until all earlier commits are flushed, also on synchronous standbys. A commit only waits if its transaction has
 /// written to the WAL, and a logical message is the one write that needs no table.
 pub async fn flush_earlier_commits(client: &Client) -> Result<(), Error> {

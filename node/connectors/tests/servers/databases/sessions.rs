@@ -106,6 +106,31 @@ async fn asynchronous_commits_are_overridden_behind_a_pooler() {
 }
 
 #[tokio::test]
+async fn a_pooler_in_statement_mode_gets_each_row_once_and_durably() {
+    let arguments = ["-c", "wal_writer_delay=10s", "-c", "synchronous_commit=off"];
+    let Some(mut postgres) = Postgres::start_with(&arguments) else { return };
+    let Some(pooler) = PgBouncer::start_in(&postgres, "statement") else { return };
+    postgres.query("CREATE DATABASE iot");
+    let server = Server::of(Product::PostgreSql, pooler.server);
+    server.query("CREATE TABLE t (n int)").await;
+    let flow = || Flow::new(&server, "t", &["n"]);
+    flow()
+        .with("sql", "INSERT INTO t VALUES (${n})")
+        .open()
+        .attempt(&numbers(&[8, 9]))
+        .await
+        .expect_err("no transactions");
+    let mut action = flow().open();
+    for batch in [numbers(&[1]), numbers(&[2, 3])] {
+        assert_eq!(action.attempt(&batch).await, Ok(vec![]));
+    }
+    postgres.server.kill();
+    postgres.server.restart();
+    let direct = Server::of(Product::PostgreSql, postgres.server);
+    assert_eq!(direct.query("SELECT n FROM t ORDER BY n").await, ["1", "2", "3"]);
+}
+
+#[tokio::test]
 async fn a_retry_waits_for_the_synchronous_standby_too() {
     // The test's own statements do not wait for the standby, which never connects.
     let arguments = ["-c", "synchronous_standby_names=absent", "-c", "synchronous_commit=local"];
