@@ -14,12 +14,12 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Params, Row, Value};
 
 use super::{MySql, PARAMETERS_MAX, session, text, value, values, within};
-use crate::table::{Cell, Database as _, Ready, is_plain_dml};
+use crate::table::{Cell, Database as _, Ready};
 
-/// The error of a failed [guard](Batch::guard): `ER_SP_DOES_NOT_EXIST`, as for a missing savepoint.
-const GUARD_ERROR: u16 = 1305;
-const FIRST_GUARD: &str = "rookery_first_row";
-const LATER_GUARD: &str = "rookery_later_row";
+/// The column of the result that follows each committed call.
+const COMMITTED: &str = "rookery_committed";
+/// Stops a script of calls that the client has given up on: a scalar subquery fails with two rows.
+const FAIL_IF_LATE: &str = "SET @_late = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE now(6) > @_deadline)";
 
 /// A script runs on after the client has timed out. It must not commit then, or each retry would store the rows again.
 const COMMIT_IF_IN_TIME: &str =
@@ -29,14 +29,13 @@ const COMMIT_IF_IN_TIME: &str =
 pub enum Stop {
     Timeout(String),
     Error(Error),
-    /// A procedure ended the transaction of earlier rows. The server does not say whether it committed them.
-    TransactionEnded,
 }
 
 pub struct Batch<'a> {
     conn: &'a mut Conn,
     timeout: Duration,
-    is_mariadb: bool,
+    /// The calls that the server has confirmed.
+    pub committed: usize,
     supports_scripts: bool,
     request_max_bytes: usize,
 }
@@ -44,9 +43,9 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     pub fn new(database: &'a mut MySql) -> Self {
         let request_max_bytes = database.request_max_bytes();
-        let (is_mariadb, supports_scripts) = (database.is_mariadb, database.supports_scripts);
+        let supports_scripts = database.supports_scripts;
         let (conn, timeout) = (&mut database.conn, database.plan.timeout);
-        Self { conn, timeout, is_mariadb, supports_scripts, request_max_bytes }
+        Self { conn, timeout, committed: 0, supports_scripts, request_max_bytes }
     }
 
     /// Whether a trivial script takes effect. If it does not, the connection may be unusable.
@@ -59,51 +58,47 @@ impl<'a> Batch<'a> {
         matches!(probe.await, Ok(Some(row)) if text(&row, 0) == "1")
     }
 
-    /// Commits the rows. After [`Stop::Error`] a transaction may be open.
-    pub async fn run(mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
-        if let [row] = rows {
-            return self.run_alone(sql, row).await;
-        }
-        if !self.supports_scripts {
-            return self.run_row_by_row(sql, rows).await;
-        }
-        self.bind(sql, rows).await?;
-        match self.send(self.transaction(rows, !is_plain_dml(sql))).await {
-            Ok(()) if session::is_in_transaction(self.conn) => {
-                timed(self.timeout, self.conn.query_drop("COMMIT")).await
+    /// Commits the rows as one transaction. After [`Stop::Error`] it may be open.
+    pub async fn run(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
+        if self.supports_scripts && rows.len() > 1 {
+            self.bind(sql, rows).await?;
+            self.send(self.transaction(rows)).await?;
+        } else {
+            if rows.len() > 1 {
+                timed(self.timeout, self.conn.query_drop("START TRANSACTION")).await?;
             }
-            // The procedure manages its own transactions, and no earlier row was at stake.
-            Err(stop) if stop.is_guard(FIRST_GUARD) => {
-                self.send(executions(rows).skip(1).map(|execution| execution + "; COMMIT").collect()).await
+            for row in rows {
+                timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
             }
-            Err(stop) if stop.is_guard(LATER_GUARD) => Err(Stop::TransactionEnded),
-            done => done,
         }
-    }
-
-    /// Starts no transaction, so that a procedure may set the isolation level. It may also leave one open.
-    async fn run_alone(&mut self, sql: &str, row: &Ready<'_>) -> Result<(), Stop> {
-        timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
+        if self.supports_scripts && !session::is_in_transaction(self.conn) {
+            return Ok(());
+        }
         timed(self.timeout, self.conn.query_drop("COMMIT")).await
     }
 
-    /// The equivalent of the script, with the server's status flags in place of the guards.
-    async fn run_row_by_row(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
-        let needs_guards = !is_plain_dml(sql);
-        timed(self.timeout, self.conn.query_drop("START TRANSACTION")).await?;
-        for (index, row) in rows.iter().enumerate() {
+    /// Commits each row by itself. A procedure may commit or roll back, and the server does not say which it did, so no
+    /// other row may share its transaction.
+    pub async fn run_calls(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
+        // Unlike START TRANSACTION, this lets a procedure set the isolation level. A catalog query may have left one open.
+        const PRELUDE: [&str; 2] = ["SET autocommit = 0", "COMMIT"];
+        if self.supports_scripts && rows.len() > 1 {
+            self.bind(sql, rows).await?;
+            let deadline = deadline(self.timeout);
+            let calls = executions(rows)
+                .map(|call| format!("{deadline}; {call}; {FAIL_IF_LATE}; COMMIT; SELECT 1 AS {COMMITTED}"));
+            let prelude = format!("PREPARE rookery FROM {}; {}", variable(0), PRELUDE.join("; "));
+            return self.send([prelude].into_iter().chain(calls).collect()).await;
+        }
+        for statement in PRELUDE {
+            timed(self.timeout, self.conn.query_drop(statement)).await?;
+        }
+        for row in rows {
             timed(self.timeout, self.conn.exec_drop(sql, values(&row.cells))).await?;
-            if needs_guards && !session::is_in_transaction(self.conn) {
-                if index > 0 {
-                    return Err(Stop::TransactionEnded);
-                }
-                for row in &rows[1..] {
-                    self.run_alone(sql, row).await?;
-                }
-                break;
-            }
+            timed(self.timeout, self.conn.query_drop("COMMIT")).await?;
+            self.committed += 1;
         }
-        timed(self.timeout, self.conn.query_drop("COMMIT")).await
+        Ok(())
     }
 
     async fn bind(&mut self, sql: &str, rows: &[Ready<'_>]) -> Result<(), Stop> {
@@ -123,34 +118,13 @@ impl<'a> Batch<'a> {
     }
 
     /// The statements that run the rows as one transaction. A slow one is left open.
-    fn transaction(&self, rows: &[Ready<'_>], needs_guards: bool) -> Vec<String> {
-        let mut script = vec![format!(
-            "SET @_deadline = now(6) + INTERVAL {} MICROSECOND; PREPARE rookery FROM {}; START TRANSACTION",
-            self.timeout.as_micros() / 2,
+    fn transaction(&self, rows: &[Ready<'_>]) -> Vec<String> {
+        let begin = format!(
+            "{}; PREPARE rookery FROM {}; START TRANSACTION",
+            deadline(self.timeout / 2),
             variable(0)
-        )];
-        for (index, execution) in executions(rows).enumerate() {
-            script.push(execution);
-            if needs_guards {
-                script.push(self.guard(if index == 0 { FIRST_GUARD } else { LATER_GUARD }));
-            }
-        }
-        script.push(COMMIT_IF_IN_TIME.to_owned());
-        script
-    }
-
-    /// A statement that fails outside a transaction, with `name` in its message. Later rows would otherwise be
-    /// autocommitted ahead of those that a procedure has rolled back.
-    fn guard(&self, name: &str) -> String {
-        if self.is_mariadb {
-            // Its engine Aria refuses savepoints.
-            format!(
-                "IF NOT @@in_transaction THEN \
-                 SIGNAL SQLSTATE '42000' SET MYSQL_ERRNO = {GUARD_ERROR}, MESSAGE_TEXT = '{name}'; END IF"
-            )
-        } else {
-            format!("SAVEPOINT {name}; RELEASE SAVEPOINT {name}")
-        }
+        );
+        [begin].into_iter().chain(executions(rows)).chain([COMMIT_IF_IN_TIME.to_owned()]).collect()
     }
 
     /// Runs the statements in as few requests as the server accepts. The timeout applies to each result.
@@ -164,6 +138,9 @@ impl<'a> Batch<'a> {
             }
             let mut results = timed(self.timeout, self.conn.query_iter(request)).await?;
             while !results.is_empty() {
+                let is_marker =
+                    matches!(results.columns_ref(), [column] if column.name_ref() == COMMITTED.as_bytes());
+                self.committed += usize::from(is_marker);
                 timed(self.timeout, results.for_each(drop)).await?;
             }
             // An error that follows a result is only reported here.
@@ -173,10 +150,8 @@ impl<'a> Batch<'a> {
     }
 }
 
-impl Stop {
-    fn is_guard(&self, name: &str) -> bool {
-        matches!(self, Self::Error(Error::Server(error)) if error.code == GUARD_ERROR && error.message.contains(name))
-    }
+fn deadline(after: Duration) -> String {
+    format!("SET @_deadline = now(6) + INTERVAL {} MICROSECOND", after.as_micros())
 }
 
 /// For each row, the statements that restore the types of its numbers and execute it.

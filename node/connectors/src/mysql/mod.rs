@@ -8,6 +8,7 @@ mod session;
 
 use std::collections::HashSet;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use self::errors::{refusal, told};
 pub use self::lookup::Lookup;
 use super::table::{
     Cell, Column, Database, Destination, Dialect, Insert, Inserted, Kind, Layout, MADE, Own, Plan, RECEIVED,
-    Ready, Refusal, Table, connector as table,
+    Ready, Refusal, Table, connector as table, is_plain_dml,
 };
 use super::{BadTarget, Connector, Context, Options};
 
@@ -65,6 +66,19 @@ impl MySql {
         let parameters = parameters.iter().map(|text| Value::from(*text)).collect();
         let rows = self.conn.exec(sql, Params::Positional(parameters));
         within(self.plan.timeout, rows).await?.map_err(|error| told(&error))
+    }
+
+    async fn roll_back(&mut self, stop: Stop) -> Refusal {
+        let refusal = match stop {
+            Stop::Timeout(why) => Refusal::Unanswered(why),
+            Stop::Error(error) => refusal(&error, |_| false),
+        };
+        if !matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
+            return refusal;
+        }
+        let back = within(self.plan.timeout, self.conn.query_drop("ROLLBACK")).await;
+        back.and_then(|back| back.map_err(|error| told(&error)))
+            .map_or_else(Refusal::Unanswered, |()| refusal)
     }
 
     /// Whether so large a request would be cut off.
@@ -215,24 +229,14 @@ impl Database for MySql {
         Ok(parameters.collect())
     }
 
-    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
-        self.check(rows)?;
-        let error = match Batch::new(self).run(&own.sql, rows).await {
-            Ok(()) => return Ok(()),
-            Err(Stop::Timeout(why)) => return Err(Refusal::Unanswered(why)),
-            Err(Stop::TransactionEnded) => {
-                let why = "sql ended the transaction of a batch, which may have rolled back earlier rows: remove \
-                     COMMIT and ROLLBACK from the procedure, or set batch=1";
-                return Err(Refusal::Failed(why.to_owned()));
-            }
-            Err(Stop::Error(error)) => error,
-        };
-        let refusal = refusal(&error, |_| false);
-        if matches!(refusal, Refusal::Rows(_) | Refusal::Failed(_)) {
-            let back = within(self.plan.timeout, self.conn.query_drop("ROLLBACK")).await;
-            back.and_then(|back| back.map_err(|error| told(&error))).map_err(Refusal::Unanswered)?;
-        }
-        Err(refusal)
+    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), (Range<usize>, Refusal)> {
+        self.check(rows).map_err(|refusal| (0..rows.len(), refusal))?;
+        let (mut batch, is_atomic) = (Batch::new(self), is_plain_dml(&own.sql));
+        let done =
+            if is_atomic { batch.run(&own.sql, rows).await } else { batch.run_calls(&own.sql, rows).await };
+        let Err(stop) = done else { return Ok(()) };
+        let failed = batch.committed.min(rows.len() - 1);
+        Err((if is_atomic { 0..rows.len() } else { failed..failed + 1 }, self.roll_back(stop).await))
     }
 }
 

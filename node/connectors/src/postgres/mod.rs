@@ -15,6 +15,7 @@ mod tls;
 use std::borrow::Cow;
 use std::error::Error as StdError;
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
@@ -258,9 +259,11 @@ impl Database for Postgres {
         Ok(parameters)
     }
 
-    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), Refusal> {
+    async fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> Result<(), (Range<usize>, Refusal)> {
         let done = self.run_each(&own.sql, rows).await;
-        done.map_err(Refusal::Unanswered)?.map_err(|error| refusal(&error, |name| own.has(name)))
+        let all = |refusal| (0..rows.len(), refusal);
+        done.map_err(|why| all(Refusal::Unanswered(why)))?
+            .map_err(|error| all(refusal(&error, |name| own.has(name))))
     }
 }
 

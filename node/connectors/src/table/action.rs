@@ -238,7 +238,14 @@ impl<D: Database> Link<D> {
                     some = &some[..D::insertable(into, some)];
                     self.database.insert(into, some).await
                 }
-                Way::Own(own) => self.database.run(own, some).await.map(|()| Inserted::default()),
+                Way::Own(own) => match self.database.run(own, some).await {
+                    Ok(()) => Ok(Inserted::default()),
+                    Err((suspects, refusal)) => {
+                        progress.taken(suspects.start);
+                        some = &some[suspects];
+                        Err(refusal)
+                    }
+                },
             };
             if matches!(sent, Err(Refusal::Rows(_) | Refusal::Failed(_))) && !is_confirmed {
                 // Also with a fresh layout: the statement may have waited for the lock of an ALTER TABLE.

@@ -1,6 +1,7 @@
 //! What each database does in its own way.
 
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::cell::{Cell, Kind};
@@ -196,9 +197,13 @@ pub trait Database: Sized + Send + Sync {
     /// The server does not understand it.
     fn describe(&mut self, own: &Own) -> impl Future<Output = Result<Vec<(Kind, String)>, String>> + Send;
 
-    /// Runs the user's statement for each row, in order: for all or for none. The timeout applies to each row.
+    /// Runs the user's statement for each row, in order. The timeout applies to each row.
     ///
     /// # Errors
-    /// See [`Refusal`].
-    fn run(&mut self, own: &Own, rows: &[Ready<'_>]) -> impl Future<Output = Result<(), Refusal>> + Send;
+    /// The rows that may be the cause. Those before them are committed, and those after them were not run.
+    fn run(
+        &mut self,
+        own: &Own,
+        rows: &[Ready<'_>],
+    ) -> impl Future<Output = Result<(), (Range<usize>, Refusal)>> + Send;
 }

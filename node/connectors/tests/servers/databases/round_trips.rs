@@ -134,12 +134,9 @@ async fn without_multi_statements_each_row_takes_a_round_trip(server: &Server) {
     let rejected = lane.action.attempt(&numbers(4)).await.expect("the other rows are delivered");
     assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [2]);
     open("CALL own(${n})").await.send(&numbers(3)).await;
-    let mut lane = open("CALL aborts(${n})").await;
-    lane.send(&numbers(2)).await;
-    let why = lane.action.attempt(&numbers(4)).await.expect_err("earlier rows were rolled back");
-    assert!(why.contains("ended the transaction"), "{why}");
+    open("CALL aborts(${n})").await.send(&numbers(4)).await;
     let stored = server.query("SELECT n FROM single ORDER BY n").await;
-    assert_eq!(stored, ["0", "1", "3", "10", "11", "12", "20", "21"]);
+    assert_eq!(stored, ["0", "1", "3", "10", "11", "12", "20", "21", "23"]);
 }
 
 async fn a_busy_lane_renews_its_layout_along_the_way(server: &Server) {

@@ -62,12 +62,12 @@ async fn procedures_cannot_lose_rows(server: &Server) {
     assert_eq!(server.query("SELECT n FROM called").await, ["1"]);
 
     let mut undoes = open("CALL undoes(${n})");
-    undoes.attempt(&numbers(&[2, 0])).await.expect_err("the first row was rolled back");
-    assert_eq!(undoes.attempt(&numbers(&[0, 2])).await, Ok(vec![]));
-    assert_eq!(server.query("SELECT n FROM called ORDER BY n").await, ["1", "2"]);
+    assert_eq!(undoes.attempt(&numbers(&[2, 0])).await, Ok(vec![]));
+    assert_eq!(undoes.attempt(&numbers(&[0, 3])).await, Ok(vec![]));
+    assert_eq!(server.query("SELECT n FROM called ORDER BY n").await, ["1", "2", "3"]);
 
     server.query("CREATE PROCEDURE isolates(n int) SET TRANSACTION ISOLATION LEVEL READ COMMITTED").await;
-    assert_eq!(open("CALL isolates(${n})").attempt(&numbers(&[3])).await, Ok(vec![]));
+    assert_eq!(open("CALL isolates(${n})").attempt(&numbers(&[3, 4])).await, Ok(vec![]));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ pub async fn run_in_batches(server: &Server) {
         if server.product != Product::PostgreSql {
             an_abandoned_batch_is_not_committed(server).await;
             values_are_the_same_alone_and_together(server).await;
-            a_rollback_stops_the_batch(server).await;
+            a_procedure_runs_once_whatever_it_does_with_its_transaction(server).await;
             the_largest_batch_fits(server).await;
         }
     });
@@ -75,20 +75,24 @@ async fn values_are_the_same_alone_and_together(server: &Server) {
     assert_eq!(action.attempt(&rows(texts)).await, Ok(vec![]));
 }
 
-async fn a_rollback_stops_the_batch(server: &Server) {
+async fn a_procedure_runs_once_whatever_it_does_with_its_transaction(server: &Server) {
     let engine = if server.product == Product::MariaDb { "Aria" } else { "MyISAM" };
-    server.query(&format!("CREATE TABLE kept (n int); CREATE TABLE tried (n int) ENGINE = {engine}")).await;
+    server
+        .query(&format!(
+            "CREATE TABLE kept (n int CHECK (n <> 4)); CREATE TABLE tried (n int) ENGINE = {engine}"
+        ))
+        .await;
     server
         .query(
             "CREATE PROCEDURE tries(n int) BEGIN INSERT INTO tried VALUES (n); \
-             IF n = 0 THEN ROLLBACK; ELSE INSERT INTO kept VALUES (n); END IF; END",
+             INSERT INTO kept VALUES (n); IF n = 0 THEN ROLLBACK; ELSEIF n = 2 THEN COMMIT; END IF; END",
         )
         .await;
     let mut action = Flow::new(server, "kept", &["v"]).with("sql", "CALL tries(${v})").open();
-    let why = action.attempt(&rows([1, 0, 2].map(Value::Int))).await.expect_err("row 1 was rolled back");
-    assert!(why.contains("ended the transaction"), "{why}");
-    assert_eq!(action.attempt(&rows([3, 4].map(Value::Int))).await, Ok(vec![]));
-    assert_eq!(server.query("SELECT n FROM kept ORDER BY n").await, ["3", "4"]);
+    let rejected = action.attempt(&rows([1, 0, 2, 3, 4, 5, 6].map(Value::Int))).await.expect("no outage");
+    assert_eq!(rejected.iter().map(|row| row.index).collect::<Vec<_>>(), [4]);
+    assert_eq!(server.query("SELECT n FROM kept ORDER BY n").await, ["1", "2", "3", "5", "6"]);
+    assert_eq!(server.query("SELECT count(*) FROM tried").await, ["7"]);
 }
 
 /// More values than a statement can have parameters; then values and a script that exceed `max_allowed_packet`.
