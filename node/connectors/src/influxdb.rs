@@ -1,10 +1,11 @@
-//! Rows to InfluxDB as points in line protocol. A row always maps to the same series and timestamp, so a retry
+//! Rows to InfluxDB as points in line protocol. A retry has the same series and timestamp, and so
 //! overwrites the point with itself.
 
 mod point;
 mod response;
 #[cfg(test)]
 mod tests;
+mod ties;
 mod timestamp;
 
 use std::sync::Arc;
@@ -12,10 +13,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, header};
+use parking_lot::Mutex;
 use sql::Row;
 
 use self::point::Mapping;
 use self::response::Verdict;
+use self::ties::Ties;
 use super::http::{Client, Draft, Failure, KNOWN, REQUEST_MAX_BYTES, Service, query_string};
 use super::keys::Keys;
 use super::pattern::{self, RenderError};
@@ -34,6 +37,8 @@ struct Target {
     /// The write endpoint, with its query.
     path: String,
     mapping: Mapping,
+    /// Shared, because a key can change its lane.
+    ties: Mutex<Ties>,
 }
 
 struct Point {
@@ -67,7 +72,7 @@ pub fn connector(
     known.extend(tls::KNOWN.iter().filter(|_| is_encrypted));
     options.finish(&known)?;
     Ok(Box::new(InfluxDb {
-        target: Arc::new(Target { service: Arc::new(service), path, mapping }),
+        target: Arc::new(Target { service: Arc::new(service), path, mapping, ties: Mutex::default() }),
         batching,
     }))
 }
@@ -115,7 +120,7 @@ impl Target {
     fn points(&self, items: &[Item]) -> (Vec<Point>, Report) {
         let (mut points, mut report) = (Vec::with_capacity(items.len()), Report::new(items.len()));
         for (row, item) in items.iter().enumerate() {
-            match self.mapping.line(item) {
+            match self.mapping.line(item, &mut self.ties.lock()) {
                 Ok(line) => points.push(Point { row, line }),
                 Err(why) => report.reject(row, why),
             }

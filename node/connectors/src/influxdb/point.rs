@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use sql::{Row, Template, Value};
 
+use super::ties::Ties;
 use super::timestamp;
 use crate::table::{Cell, Kind, quoted};
 use crate::{BadTarget, Item, Options};
@@ -155,7 +156,7 @@ impl Mapping {
 
     /// # Errors
     /// The row cannot be written without changing a value.
-    pub fn line(&self, item: &Item) -> Result<String, String> {
+    pub fn line(&self, item: &Item, ties: &mut Ties) -> Result<String, String> {
         let (row, mut line) = (&item.row, String::new());
         push_measurement(&mut line, &self.measurement.render_each(row, |_| Ok(()))?)?;
         for tag in &self.tags {
@@ -168,9 +169,11 @@ impl Mapping {
             push_escaped(&mut line, &value, &[' ', ',', '='])
                 .map_err(|why| format!("tag {tag}: {why}; only a string field can hold it"))?;
         }
+        let series_bytes = line.len();
         self.push_fields(&mut line, row)?;
+        let place = |time, own| ties.offset(&line[..series_bytes], time, &item.id, own);
         let time = row.get(&self.time).unwrap_or(&Value::Null);
-        let nanos = timestamp::of(item, time, self.is_time_exact)
+        let nanos = timestamp::of(item, time, self.is_time_exact, place)
             .map_err(|hint| format!("column {}: {} is not a timestamp{hint}", self.time, quoted(time)))?;
         let _ = write!(line, " {nanos}");
         Ok(line)

@@ -85,7 +85,9 @@ async fn the_cause_survives_a_long_line() {
 #[test]
 fn only_coarse_timestamps_get_an_offset() {
     let item = items(["{}"]).remove(0);
-    let of = |json: &str| timestamp::of(&item, &Value::from_json(json.as_bytes()).expect("JSON"), false);
+    let of = |json: &str| {
+        timestamp::of(&item, &Value::from_json(json.as_bytes()).expect("JSON"), false, |_, own| own)
+    };
     for coarse in ["1772618400", "1772618400000", r#""2026-03-04T11:00:00+01:00""#] {
         let offset = of(coarse).expect(coarse) - 1_772_618_400_000_000_000;
         assert!((1..1_000_000).contains(&offset), "{coarse}: {offset}");
@@ -98,6 +100,19 @@ fn only_coarse_timestamps_get_an_offset() {
     }
 }
 
+#[tokio::test]
+async fn the_later_reading_of_a_time_is_the_newer_point_also_in_a_retry() {
+    let server = Server::start(|_, _| status(204)).await;
+    let mut lane = lane(&format!("influxdb://127.0.0.1:{}", server.port), &[]);
+    let rows = items([r#"{"t":1,"time":1790000000}"#; 20]);
+    for batch in [&rows[..10], &rows[5..], &rows[..1]] {
+        assert_eq!(lane.deliver(batch).await, Report::delivered(batch.len()));
+    }
+    let written = server.bodies().concat();
+    let times: Vec<i64> = written.lines().filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
+    assert!(times.iter().map(|time| time - times[0]).eq((0..10).chain(5..20).chain(0..1)), "{times:?}");
+}
+
 #[test]
 fn rows_of_one_millisecond_have_distinct_timestamps() {
     for (messages, rows) in [(25, 10_000), (208, 1200), (2500, 100), (250_000, 1)] {
@@ -107,7 +122,7 @@ fn rows_of_one_millisecond_have_distinct_timestamps() {
         let mut is_taken = vec![false; 1_000_000];
         for id in ids {
             item.id = id.into();
-            let time = timestamp::of(&item, &Value::Null, false).expect("a timestamp");
+            let time = timestamp::of(&item, &Value::Null, false, |_, own| own).expect("a timestamp");
             let slot = &mut is_taken[usize::try_from(time).expect("within the millisecond")];
             assert!(!std::mem::replace(slot, true), "{} of {messages} messages with {rows} rows", item.id);
         }

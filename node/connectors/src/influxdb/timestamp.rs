@@ -5,7 +5,7 @@ use sql::Value;
 use crate::Item;
 use crate::table::instant;
 
-const NANOS_PER_MS: u64 = 1_000_000;
+pub const NANOS_PER_MS: u64 = 1_000_000;
 /// Integers from here on count microseconds or nanoseconds.
 const FINE_UNITS_FROM: i128 = 10_000_000_000_000;
 /// Close to [`NANOS_PER_MS`] ÷ φ², as in Fibonacci hashing: any `n` consecutive messages start at least 250,000 ÷ `n` apart,
@@ -14,11 +14,16 @@ const FINE_UNITS_FROM: i128 = 10_000_000_000_000;
 const MESSAGE_STRIDE: u64 = 381_903;
 
 /// Nanoseconds since 1970. `time`: the row's time column. Unless `is_exact`, a time without sub-millisecond digits gets
-/// them from the row ID.
+/// them from `place`, which is given that time and the offset of the row ID.
 ///
 /// # Errors
 /// Returns the end of a sentence that says why the value is not a timestamp.
-pub fn of(item: &Item, time: &Value, is_exact: bool) -> Result<i64, &'static str> {
+pub fn of(
+    item: &Item,
+    time: &Value,
+    is_exact: bool,
+    place: impl FnOnce(i128, u32) -> u32,
+) -> Result<i64, &'static str> {
     let nanos = match time {
         Value::Null => i128::from(item.at_ms) * i128::from(NANOS_PER_MS),
         time => match instant(time) {
@@ -28,7 +33,7 @@ pub fn of(item: &Item, time: &Value, is_exact: bool) -> Result<i64, &'static str
         },
     };
     let is_fine = nanos % i128::from(NANOS_PER_MS) != 0 || matches!(time, Value::Int(FINE_UNITS_FROM..));
-    let offset = if is_exact || is_fine { 0 } else { offset(&item.id) };
+    let offset = if is_exact || is_fine { 0 } else { place(nanos, offset(&item.id) as u32) };
     i64::try_from(nanos + i128::from(offset)).map_err(|_| ": InfluxDB stores only the years 1678 to 2261")
 }
 
