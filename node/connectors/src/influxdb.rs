@@ -26,6 +26,7 @@ use super::{Action, BadTarget, Batching, Connector, Context, Item, Options, Repo
 
 /// Errors quote the offending lines.
 const ANSWER_MAX_BYTES: usize = 1 << 20;
+const BATCH_ROWS_MAX: usize = 25_000;
 
 struct InfluxDb {
     target: Arc<Target>,
@@ -65,7 +66,9 @@ pub fn connector(
     service.take_token(&mut options, if version == 3 { "Bearer" } else { "Token" })?;
     let path = write_path(&mut options, version, database.as_deref().unwrap_or(flow))?;
     let mapping = Mapping::take(&mut options, flow, columns)?;
-    let batching = Batching::new(5000, 1).take(&mut options)?;
+    // Version 3 responds at its next WAL flush, once a second, so its batch size is its rate.
+    let batching = Batching::new(if version == 3 { BATCH_ROWS_MAX } else { 5000 }, 1)
+        .take_up_to(BATCH_ROWS_MAX, &mut options)?;
     let mut known = vec!["version", "token", "org", "retention_policy", "batch", "lanes", "linger_ms"];
     known.extend(point::KNOWN);
     known.extend(KNOWN);
