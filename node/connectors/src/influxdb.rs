@@ -69,7 +69,8 @@ pub fn connector(
     // Version 3 responds at its next WAL flush, once a second, so its batch size is its rate.
     let batching = Batching::new(if version == 3 { BATCH_ROWS_MAX } else { 5000 }, 1)
         .take_up_to(BATCH_ROWS_MAX, &mut options)?;
-    let mut known = vec!["version", "token", "org", "retention_policy", "batch", "lanes", "linger_ms"];
+    let mut known =
+        vec!["version", "path", "token", "org", "retention_policy", "batch", "lanes", "linger_ms"];
     known.extend(point::KNOWN);
     known.extend(KNOWN);
     known.extend(tls::KNOWN.iter().filter(|_| is_encrypted));
@@ -81,6 +82,13 @@ pub fn connector(
 }
 
 fn write_path(options: &mut Options, version: usize, database: &str) -> Result<String, BadTarget> {
+    // The API of version 1 knows at most DATABASE/RETENTION_POLICY.
+    if let Some((path, _)) = database.rsplit_once('/').filter(|(path, _)| version == 1 && path.contains('/'))
+    {
+        return Err(BadTarget::url(format!(
+            "the URL's path is only the database: set the option path=/{path}"
+        )));
+    }
     let (org, policy) = (options.text("org"), options.text("retention_policy"));
     let (path, query) = match (version, org.as_deref(), policy.as_deref()) {
         (1, None, None) => ("/write", vec![("db", database)]),
@@ -94,7 +102,19 @@ fn write_path(options: &mut Options, version: usize, database: &str) -> Result<S
         }
         _ => return Err(BadTarget::option("retention_policy", "applies only to version 1")),
     };
-    Ok(format!("{path}?{}", query_string(query)))
+    Ok(format!("{}{path}?{}", path_prefix(options)?, query_string(query)))
+}
+
+/// Not part of the URL, because the name of a bucket may contain slashes.
+fn path_prefix(options: &mut Options) -> Result<String, BadTarget> {
+    let path = options.text("path").unwrap_or_default();
+    if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~:%".contains(&byte)) {
+        return Err(BadTarget::option(
+            "path",
+            "expected a path such as /v1/influxdb, without a query or placeholders",
+        ));
+    }
+    Ok(path.split('/').filter(|segment| !segment.is_empty()).flat_map(|segment| ["/", segment]).collect())
 }
 
 impl Connector for InfluxDb {

@@ -118,7 +118,7 @@ pub(super) fn explain(answer: &Answer, client: &Client) -> String {
     client.about(match answer.status.as_u16() {
         200..=299 => format!("status {} instead of 204: is the server InfluxDB?", answer.status),
         401 | 403 => format!("{told}; check the credentials and their write permission"),
-        404 => format!("{told}; create the database or bucket, or check the options version and org"),
+        404 => format!("{told}; create the database or bucket, or check the options version, org and path"),
         _ => told.clone(),
     })
 }

@@ -23,6 +23,7 @@ async fn each_version_has_its_endpoint_and_token_scheme() {
     let (_folder, context) = context(&[("t", "t0ken")]);
     for (option, path, authorization) in [
         (("retention_policy", "a&b"), "/write?db=my%20db&rp=a%26b", "Token t0ken"),
+        (("path", "v1/influxdb/"), "/v1/influxdb/write?db=my%20db", "Token t0ken"),
         (("org", "acme"), "/api/v2/write?org=acme&bucket=my%20db", "Token t0ken"),
         (("version", "3"), "/api/v3/write_lp?db=my%20db&precision=nanosecond", "Bearer t0ken"),
     ] {
@@ -201,6 +202,8 @@ async fn an_echoed_token_is_redacted() {
 fn bad_targets_are_refused() {
     for (url, options, part) in [
         ("influxdb://h/db?p=x", vec![], "url"),
+        ("influxdb://h/v1/influxdb/db", vec![], "url"),
+        ("influxdb://h", vec![("path", "/a?b")], "path"),
         ("influxdb://h/${a}", vec![], "url"),
         ("influxdb://h", vec![("token", "plain")], "token"),
         ("influxdb://h", vec![("token", "${a}")], "token"),
