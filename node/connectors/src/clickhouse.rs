@@ -4,6 +4,7 @@
 mod column;
 mod errors;
 mod layout;
+mod nested;
 #[cfg(test)]
 mod tests;
 

@@ -8,6 +8,7 @@ use sql::Value;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
+use super::nested::{self, Element};
 use crate::table::{Cell, Kind, instant};
 
 /// The years that `Date` and `DateTime` cover completely in every version.
@@ -16,7 +17,7 @@ const YEARS: RangeInclusive<i32> = 1970..=2105;
 const WIDE_YEARS: RangeInclusive<i32> = 1900..=2261;
 
 /// The end of a sentence that says why a value does not fit; it may be empty.
-type Hint = &'static str;
+pub type Hint = &'static str;
 const OUT_OF_RANGE: Hint = ": it is out of range";
 
 #[derive(Debug)]
@@ -43,7 +44,9 @@ pub enum Type {
     Enum(String),
     Nullable(Box<Type>),
     Array(Box<Type>),
-    /// The server parses the value's JSON: addresses, maps, tuples and others.
+    Map(Box<Type>, Box<Type>),
+    Tuple(Vec<Element>),
+    /// The server parses the value's JSON: addresses and others.
     Other,
 }
 
@@ -64,6 +67,13 @@ impl Type {
             ("LowCardinality", ..) => Self::parse(arguments),
             ("Nullable", ..) => Self::Nullable(Box::new(Self::parse(arguments))),
             ("Array", ..) => Self::Array(Box::new(Self::parse(arguments))),
+            ("Map" | "SimpleAggregateFunction", ..) => match (name, &*nested::arguments(arguments)) {
+                ("Map", [key, value]) => Self::Map(Self::parse(key).into(), Self::parse(value).into()),
+                (_, [_, value]) => Self::parse(value),
+                _ => Self::Other,
+            },
+            ("Tuple", ..) => Self::Tuple(nested::elements(arguments)),
+            ("Nested", ..) => Self::Array(Box::new(Self::Tuple(nested::elements(arguments)))),
             ("Float32", ..) => Self::Float32,
             ("Float64", ..) => Self::Float64,
             ("Decimal", Some(precision), Some(scale)) => Self::Decimal { precision, scale },
@@ -102,7 +112,14 @@ impl Type {
                 }
                 "]".to_owned()
             }
-            (Self::Array(_), _) => return Err(""),
+            (Self::Map(..) | Self::Tuple(_), Value::Document(json)) => {
+                return self.push(&Value::from_json(json.as_bytes()).or(Err(": it is not JSON"))?, out);
+            }
+            (Self::Map(key, value), Value::Map(members)) => {
+                return nested::push_map(key, value, members, out);
+            }
+            (Self::Tuple(elements), _) => return nested::push_tuple(elements, value, out),
+            (Self::Array(_) | Self::Map(..), _) => return Err(""),
             (Self::String { max_bytes }, _) => {
                 let bytes = value.to_bytes();
                 if bytes.len() > *max_bytes {

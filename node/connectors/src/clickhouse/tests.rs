@@ -49,6 +49,18 @@ fn values_are_converted_or_refused() {
         ("DateTime", r#""1969-12-31T23:59:59Z""#, None),
         ("DateTime", r#""4 March 2026""#, None),
         ("Date32", r#""1960-01-01""#, Some(r#""1960-01-01""#)),
+        ("Map(String, UInt16)", r#"{"a":70000}"#, None),
+        ("Map(UInt8, String)", r#"{"300":"a"}"#, None),
+        ("Map(UInt8, Decimal(5, 2))", r#"{"3":1.005}"#, Some(r#"{"3":1.01}"#)),
+        ("Tuple(Enum8('a, (' = 1), Int8)", r#"["a, (",128]"#, None),
+        ("Tuple(Enum8('a, (' = 1), Int8)", r#"["a, (","7"]"#, Some(r#"["a, (",7]"#)),
+        (
+            "Tuple(\n    `seen at` DateTime,\n    v Int8)",
+            r#"{"seen at":1772618400000}"#,
+            Some(r#"{"seen at":"2026-03-04T10:00:00Z"}"#),
+        ),
+        ("Nested(a Map(String, Array(Int8)))", r#"[{"a":{"b":[128]}}]"#, None),
+        ("SimpleAggregateFunction(max, UInt8)", "300", None),
         ("Map(String, UInt8)", r#"{"a":1}"#, Some(r#"{"a":1}"#)),
     ] {
         let mut out = Vec::new();
