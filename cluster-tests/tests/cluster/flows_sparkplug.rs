@@ -176,6 +176,29 @@ fn unknown_aliases_are_dead_letters_and_a_redrive_keeps_known_names() {
     }
 }
 
+#[test]
+fn an_edge_node_that_was_born_before_the_flow_is_asked_once_for_a_rebirth() {
+    let secrets = Secrets::new();
+    let cluster = Cluster::start_with(1, &secrets.config());
+    let (api, mut device) = (cluster.api(1), Device::connect(cluster.mqtt(1)));
+    device.client.subscribe(&[("spBv1.0/g/NCMD/e", 0)]).expect("subscribed");
+    let hook = add(api, "f", &statement(r#""spBv1.0/#" WHERE m.value < 0"#), &[]);
+    for number in 1..=3 {
+        device.data(number, 1);
+        wait_for(api, "f", "dead_letters", number.into());
+        device.client.publish("spBv1.0/g/NCMD/e", "", 1).expect("a marker");
+        flow(api, &["set", "f", "--rebirth"]);
+    }
+    let commands = device.client.texts(4, ARRIVES).expect("three markers and a request");
+    assert!(
+        commands.iter().map(|text| text.contains("Node Control/Rebirth")).eq([false, true, false, false]),
+        "{commands:?}"
+    );
+    device.birth("a", 0);
+    device.data(4, 1);
+    expect(&hook, &[(4, "a")]);
+}
+
 /// The births are at QoS 0, so only the data is delivered again.
 #[test]
 fn redeliveries_of_a_remote_broker_keep_their_names_after_a_failover() {

@@ -171,7 +171,7 @@ fn change(definition: &mut Definition, sql: Option<String>, to: Option<String>, 
         }
         definition.to = to;
     }
-    let FlowOptions { with, guarantee, order_by, dead_letters } = options;
+    let FlowOptions { with, guarantee, order_by, dead_letters, .. } = options;
     set_options(&mut definition.with, with);
     if let Some(guarantee) = guarantee {
         definition.guarantee = match guarantee {
@@ -186,6 +186,7 @@ fn change(definition: &mut Definition, sql: Option<String>, to: Option<String>, 
     };
     set(&mut definition.order_by, order_by);
     set(&mut definition.dead_letters, dead_letters);
+    definition.rebirth = options.rebirth.unwrap_or(definition.rebirth);
 }
 
 /// Changes where the messages come from, if that is given.
@@ -309,6 +310,7 @@ fn describe(details: &FlowDetails) -> String {
     }
     rows.extend(definition.order_by.iter().map(|text| ("order by", text.clone())));
     rows.extend(definition.dead_letters.iter().map(|topic| ("dead letters", topic.clone())));
+    rows.extend(definition.rebirth.then(|| ("rebirth", "yes".to_owned())));
     rows.push(("paused", if definition.paused { "yes" } else { "no" }.to_owned()));
     if let Some(status) = &details.status {
         // The table of nodes lacks what waits in the cluster.

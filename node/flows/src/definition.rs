@@ -80,6 +80,9 @@ pub struct Definition {
     /// The dead-letter topic. Default: `$flows/NAME/dead`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<String>,
+    /// Send Node Control/Rebirth to a Sparkplug edge node whose birth is unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rebirth: bool,
     /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -148,6 +151,8 @@ pub struct Checked {
     /// `None`: by client id.
     pub order_by: Option<Template>,
     pub dead_letters: String,
+    /// See [`Definition::rebirth`].
+    pub(crate) requests_rebirths: bool,
     /// The parts of the target that are templates, to check what a row would expand to.
     pub(crate) templates: Vec<Template>,
 }
@@ -304,6 +309,7 @@ impl Definition {
             );
             return Err(BadFlow::new("guarantee", what));
         }
+        self.check_features(&statement)?;
         let columns = statement.columns();
         let columns = columns.as_deref();
         let template = |field: &str, text: &str| {
@@ -334,7 +340,15 @@ impl Definition {
         let templates =
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
         let dead_letters = mount(tenant.as_ref(), &dead_letters);
-        Ok(Checked { tenant, statement, destination, order_by, dead_letters, templates })
+        Ok(Checked {
+            requests_rebirths: self.rebirth,
+            tenant,
+            statement,
+            destination,
+            order_by,
+            dead_letters,
+            templates,
+        })
     }
 
     /// What the flow reads in another system; `None`: its messages are those of this cluster.
@@ -345,6 +359,18 @@ impl Definition {
             names: filters(statement, None),
             decodes_sparkplug: statement.decodes_sparkplug(),
         })
+    }
+
+    /// Refuses an optional feature that would have no effect.
+    fn check_features(&self, statement: &Statement) -> Result<(), BadFlow> {
+        let requirements = [(
+            "rebirth",
+            self.rebirth,
+            statement.decodes_sparkplug() && self.from.is_none(),
+            "sparkplug_decode, and no external source",
+        )];
+        let unmet = requirements.into_iter().find(|(_, is_set, is_met, _)| *is_set && !is_met);
+        unmet.map_or(Ok(()), |(field, .., what)| Err(BadFlow::new(field, format!("requires {what}"))))
     }
 
     fn check_inlet(&self, name: &str, statement: &Statement) -> Result<(), BadFlow> {

@@ -9,6 +9,7 @@ use super::arrival::CLIENT_PREFIX;
 use super::counters::Counters;
 use super::plan::Plan;
 use super::queue::Queue;
+use super::sparkplug::Rebirths;
 use super::{Amount, FlowStatus, Guarantee};
 
 pub(crate) struct Flow {
@@ -21,12 +22,21 @@ pub(crate) struct Flow {
     pub queue: Arc<Queue>,
     /// What this node has read from another system and not delivered yet.
     pub inflow: Mutex<Amount>,
+    pub rebirths: Rebirths,
 }
 
 impl Flow {
     pub fn new(name: Arc<str>, counters: Arc<Counters>, queue: Arc<Queue>) -> Arc<Self> {
         let (client_id, cluster_queue) = (format!("{CLIENT_PREFIX}{name}").into(), state::flow_queue(&name));
-        Arc::new(Self { name, client_id, cluster_queue, counters, queue, inflow: Mutex::default() })
+        Arc::new(Self {
+            name,
+            client_id,
+            cluster_queue,
+            counters,
+            queue,
+            inflow: Mutex::default(),
+            rebirths: Rebirths::default(),
+        })
     }
 
     pub fn status(&self) -> FlowStatus {

@@ -46,6 +46,11 @@ impl<'a> Topic<'a> {
         }
     }
 
+    /// The topic on which its edge node takes commands.
+    pub fn node_command(&self) -> String {
+        format!("{}/NCMD/{}", self.group, self.edge_node)
+    }
+
     /// For a device, the topic of its edge node's birth.
     pub fn parent_birth(&self) -> Option<String> {
         self.device.map(|_| Self { device: None, ..*self }.birth())

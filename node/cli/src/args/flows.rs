@@ -172,6 +172,9 @@ pub struct FlowOptions {
     /// Topic for messages that the target permanently rejects. Defaults to $flows/NAME/dead.
     #[arg(long, value_name = "TOPIC")]
     pub dead_letters: Option<String>,
+    /// Request a rebirth from Sparkplug edge nodes whose birth is unknown.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub rebirth: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -33,7 +33,7 @@ impl Tested {
         to: Option<String>,
         options: FlowOptions,
     ) -> Result<Self, Failure> {
-        let FlowOptions { with, guarantee, order_by, dead_letters } = &options;
+        let FlowOptions { with, guarantee, order_by, dead_letters, .. } = &options;
         let is_plain = to.is_none()
             && with.is_empty()
             && guarantee.is_none()

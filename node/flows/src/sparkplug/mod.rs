@@ -1,6 +1,7 @@
 //! Finds the birth that names the metrics of a Sparkplug message. The births are in the replicated state, and each
 //! waiting message carries its position among them.
 
+mod rebirth;
 mod remote;
 
 use std::fmt;
@@ -11,6 +12,7 @@ use mqtt::sparkplug::{MetricTable, Topic};
 use sql::Births;
 use state::{BirthBatch, BirthLookup, BirthPosition};
 
+pub(crate) use self::rebirth::Rebirths;
 pub(crate) use self::remote::RemoteBirths;
 use crate::Waiting;
 

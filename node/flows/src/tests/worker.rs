@@ -35,6 +35,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         destination: Destination::Outside(Box::new(ScriptedConnector(target.clone()))),
         order_by: None,
         dead_letters: "dead".to_owned(),
+        requests_rebirths: false,
         templates: Vec::new(),
     };
     let mut definition = Definition::default();

@@ -27,6 +27,16 @@ const STORE_FULL: &str = "the flow's dead letters have reached their limit: redr
 
 /// Returns when the cluster has stored one letter for each message, and published one for each row.
 pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic: &str, failed: &[Failed]) {
+    if let Some(births) = &plan.births
+        && plan.checked().is_some_and(|checked| checked.requests_rebirths)
+    {
+        let requests: Vec<_> = failed
+            .iter()
+            .filter_map(|one| flow.rebirths.request(flow, &**births, &one.waiting.arrival))
+            .collect();
+        // One that is refused is repeated after a later message.
+        join_all(requests.into_iter().map(|request| services.publish.publish(request))).await;
+    }
     store(flow, services, plan, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for Failed { waiting, failures, .. } in failed {

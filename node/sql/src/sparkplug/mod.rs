@@ -67,3 +67,11 @@ pub fn decode(
     }
     decoded
 }
+
+/// The payload of an NCMD that sets the Boolean `Node Control/Rebirth`.
+pub fn rebirth_request(timestamp_ms: u64) -> Vec<u8> {
+    let mut payload = Vec::new();
+    prost::encoding::uint64::encode(1, &timestamp_ms, &mut payload);
+    payload.extend_from_slice(b"\x12\x1a\x0a\x14Node Control/Rebirth\x20\x0b\x70\x01");
+    payload
+}

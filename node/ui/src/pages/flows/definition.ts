@@ -9,6 +9,7 @@ export interface Definition {
   guarantee?: 'node' | 'cluster';
   order_by?: string;
   dead_letters?: string;
+  rebirth?: boolean;
   paused?: boolean;
 }
 
@@ -67,6 +68,7 @@ export function tidy(definition: Definition): Definition {
     guarantee: from ? undefined : (guarantee ?? 'node'),
     order_by: definition.order_by || undefined,
     dead_letters: definition.dead_letters || undefined,
+    rebirth: definition.rebirth,
   };
 }
 
