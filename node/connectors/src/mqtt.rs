@@ -6,6 +6,7 @@
 //! | `payload` | the row as JSON; `SELECT payload` alone: its bytes | template |
 //! | `qos` | `1` | `0`, `1`, `2` or `message`; lower if the broker takes less |
 //! | `retain` | `message` | `true`, `false` or `message` |
+//! | `origin` | `false` | adds the row ID and the receive time as user properties |
 //! | `version` | `5` | or `3.1.1` |
 //! | `topic_levels` | `one` | or `any`: a column in `topic` may add levels |
 //! | `client_id` | `rookery-FLOW-CLUSTER-${node}` | further lanes add `-2`, `-3` and so on |
@@ -42,13 +43,14 @@ use form::{Form, Hops};
 use lane::{Lane, Numbers};
 
 /// Options of all targets; those with TLS have more.
-const KNOWN: [&str; 13] = [
+const KNOWN: [&str; 14] = [
     "topic",
     TopicLevels::OPTION,
     "prefix",
     "payload",
     "qos",
     "retain",
+    "origin",
     "client_id",
     "version",
     "rate",
@@ -82,6 +84,9 @@ pub fn connector(
 ) -> Result<Box<dyn Connector>, BadTarget> {
     let broker = Broker::take(&mut options)?;
     let form = Form::take(&mut options, columns)?;
+    if form.marks_origin && broker.version != ::mqtt::Version::V5 {
+        return Err(BadTarget::option("origin", "needs the user properties of MQTT 5.0: set origin=false"));
+    }
     let rate = options.number("rate", 0, 1..=1_000_000)?;
     let mut batching = Batching::new(500, 1).sticky().take(&mut options)?;
     if rate > 0 {

@@ -4,6 +4,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+pub mod bridge;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod checks;

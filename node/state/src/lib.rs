@@ -143,7 +143,7 @@ pub use refusal::{Refusal, RefusalCause};
 pub use release::{FEATURE_LEVEL, SERVING_LEVEL};
 pub use resource::{PerResource, Quotas, Resource, ResourceInfo, Unit, Usage};
 pub use retained::replay::{Replay, Replayed, Replays, Resumed};
-pub use routing::dedup::{DedupTotals, message_id};
+pub use routing::dedup::{DedupTotals, has_message_id};
 pub use routing::quota::FilterQuota;
 pub use routing::shared;
 pub use sessions::claim::{Claim, Claimant, ConflictPolicy, Departure, Gone, Release};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, Reason};
-use state::{Command, Incarnation, Outcome, Publish, message_id};
+use state::{Command, Incarnation, Outcome, Publish, has_message_id};
 
 use super::admit::{Admitted, Candidate};
 use super::{Order, Plan, Publisher, Request, Turn};
@@ -95,7 +95,7 @@ impl Publisher {
     #[inline]
     fn owning_user<'a>(&self, conn: &'a Conn, publication: &Publication<'_>) -> Option<&'a Arc<str>> {
         let user = &conn.principal()?.name;
-        let needs_owner = publication.retain || message_id(publication.properties).is_some();
+        let needs_owner = publication.retain || has_message_id(publication.properties);
         needs_owner.then_some(user)
     }
 

@@ -3,16 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+pub use ::mqtt::bridge::HOPS;
+use ::mqtt::bridge::{ORIGIN_ID, ORIGIN_TIME, user_property};
 use ::mqtt::{ForwardProperties, Properties, Property, Publication, QoS, encode, topic};
 use sql::Template;
 use util::settings::HostPort;
 
 use crate::seal::{Content, PublicKey, Seal, Sealer};
 use crate::{BadTarget, Context, Item, Options, Provenance, TopicLevels, TopicTemplate};
-
-/// A user property that comes once for each cluster that a message has passed: with the cluster's id when it has left, and
-/// with that and the broker that it came from when it has arrived.
-pub const HOPS: &str = "rookery-hops";
 
 /// The way between a cluster and another broker. A cluster without an id has none.
 #[derive(Clone, Debug, Default)]
@@ -109,6 +107,8 @@ pub struct Form {
     /// `None`: that of the message.
     qos: Option<QoS>,
     retain: Option<bool>,
+    /// Whether messages get an ID and their original time.
+    pub marks_origin: bool,
 }
 
 /// A message to be sent.
@@ -156,7 +156,8 @@ impl Form {
             Some("false") => Some(false),
             Some(_) => return Err(BadTarget::option("retain", "expected true, false or message")),
         };
-        Ok(Self { topic, prefix: prefix.unwrap_or_default(), payload, qos, retain })
+        let marks_origin = options.parsed("origin")?.unwrap_or(false);
+        Ok(Self { marks_origin, topic, prefix: prefix.unwrap_or_default(), payload, qos, retain })
     }
 
     /// Whether a retained message stays retained.
@@ -188,6 +189,15 @@ impl Form {
         let has_returned = hops.end_here(&item.properties);
         let properties = ForwardProperties::from_wire(&item.properties).unwrap_or_default();
         let mut properties = forwarded(&properties, is_unchanged, &hops.cluster);
+        // An earlier bridge's ID stays, so that the last cluster of a chain ignores the retries of every hop.
+        if self.marks_origin && user_property(&properties, ORIGIN_ID).is_none() {
+            let mut marks = Vec::new();
+            for (name, value) in [(ORIGIN_ID, &*item.id), (ORIGIN_TIME, &item.at_ms.to_string())] {
+                // Both texts are short.
+                let _ = encode::user_property(&mut marks, name, value);
+            }
+            properties = [marks, properties].concat();
+        }
         if !has_returned {
             properties = hops.sealed(Content { topic: &topic, payload: &payload }, properties);
         }

@@ -264,6 +264,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// Bridged messages have IDs of their own, and a flow's queue can deduplicate and drop its oldest.
+    #[inline]
+    pub fn has_bridges(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

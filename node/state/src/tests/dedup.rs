@@ -292,3 +292,31 @@ fn a_window_stands_still_while_no_publisher_can_retry() {
         assert!(is_new(&mut rig, "", "a"));
     }
 }
+
+#[test]
+fn a_bridge_does_not_merge_the_ids_of_its_users() {
+    let bridged = |topic: &str, payload: &str, origin_id: &str| {
+        let message = with_id(topic, 1);
+        let mut properties = message.properties.to_vec();
+        for (name, value) in [(mqtt::bridge::HOPS, "site"), (mqtt::bridge::ORIGIN_ID, origin_id)] {
+            mqtt::encode::user_property(&mut properties, name, value).expect("short");
+        }
+        Message { properties: properties.into(), payload: payload.as_bytes().into(), ..message }
+    };
+    let mut rig = rig();
+    for is_first in [true, false] {
+        for (topic, payload, id) in [
+            ("chat/a", "x", ""),
+            ("chat/b", "x", ""),
+            ("chat/a", "y", ""),
+            ("chat/a", "x", "r1"),
+            ("chat/a", "x", "r2"),
+        ] {
+            assert_eq!(
+                is_recorded(&mut rig, "site", bridged(topic, payload, id)),
+                is_first,
+                "{topic} {payload} {id}"
+            );
+        }
+    }
+}

@@ -1,7 +1,8 @@
 //! The identity of a message: its `msg-id`, within the scope of its publisher.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use mqtt::{Properties, Property, Publication, tenant};
+use mqtt::bridge::{HOPS, ORIGIN_ID, user_property};
+use mqtt::{Publication, tenant};
 
 use crate::{CONSUMER_PREFIX, Cluster};
 
@@ -9,12 +10,15 @@ use crate::{CONSUMER_PREFIX, Cluster};
 pub(super) type Digest = [u8; 16];
 
 /// The value of the first `msg-id` user property, unless it is empty.
-pub fn message_id(properties: &[u8]) -> Option<&str> {
-    let id = Properties::new(properties).find_map(|property| match property {
-        Property::UserProperty("msg-id", id) => Some(id),
-        _ => None,
-    });
-    id.filter(|id| !id.is_empty())
+fn message_id(properties: &[u8]) -> Option<&str> {
+    user_property(properties, "msg-id")
+}
+
+/// Whether a message may be deduplicated, so that the log must name its user.
+#[inline]
+pub fn has_message_id(properties: &[u8]) -> bool {
+    !properties.is_empty()
+        && message_id(properties).or_else(|| user_property(properties, ORIGIN_ID)).is_some()
 }
 
 /// A scoped `msg-id`. Snapshots store both hashes, so their input can change only with a feature level.
@@ -46,6 +50,7 @@ pub(super) struct Scope<'a> {
     tenant: Option<&'a str>,
     /// Keeps its IDs apart from those of an earlier tenant of that name, in a sink that has outlived that one.
     retired_ms: u64,
+    knows_bridges: bool,
 }
 
 impl<'a> Scope<'a> {
@@ -63,15 +68,17 @@ impl<'a> Scope<'a> {
             None => of_client,
         };
         let retired_ms = tenant.map_or(0, |tenant| cluster.settings.tenant_retired_ms(tenant));
-        Self { user, of_client, tenant, retired_ms }
+        Self { user, of_client, tenant, retired_ms, knows_bridges: cluster.has_bridges() }
     }
 }
 
 impl ScopedId {
     /// The client ID is not part of the scope, because a retry may come from a new one.
     pub(super) fn of(message: &Publication<'_>, scope: Scope<'_>) -> Option<Self> {
-        let Scope { user, of_client, tenant, retired_ms } = scope;
-        let id = message_id(message.properties)?.as_bytes();
+        let Scope { user, of_client, tenant, retired_ms, knows_bridges } = scope;
+        let is_bridged = knows_bridges && user_property(message.properties, HOPS).is_some();
+        let origin_id = is_bridged.then(|| user_property(message.properties, ORIGIN_ID)).flatten();
+        let id = origin_id.or_else(|| message_id(message.properties))?.as_bytes();
         let Publication { topic, payload, publisher, .. } = *message;
         let (kind, name, topic, payload) = match user {
             Some(user) => ("user", user, "", &[][..]),
@@ -82,6 +89,8 @@ impl ScopedId {
             // A sink outside tenants may take the messages of several.
             None => ("anonymous", of_client.unwrap_or_default(), "", &[][..]),
         };
+        // A bridge is one user for all users of its site.
+        let (topic, payload) = if is_bridged { (message.topic, message.payload) } else { (topic, payload) };
         let (kind, name) = (kind.as_bytes(), name.as_bytes());
         let legacy_owner = u64::from_le_bytes(hash(&[kind, name]));
         let owner = tenant.map_or(legacy_owner, |tenant| {

@@ -22,7 +22,7 @@ use crate::cow_set::CowSet;
 use crate::limits::{DEDUP_BUDGET_DIVISOR, DEDUP_EXPIRED_PER_TICK, DEDUP_ID_BYTES, DEDUP_IDS_MAX};
 use crate::{Cluster, FeedId, Streams, WorkQueues};
 
-pub use self::id::message_id;
+pub use self::id::has_message_id;
 pub(crate) use self::table::RecordedId;
 
 /// The clock lags by up to one tick. This keeps a window from ending early.
