@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use api::flows::{FlowDetails, FlowInfo, FlowsImported, ReportedDefinition};
-use flows::{Definition, FlowStatus, Guarantee};
+use flows::{Definition, FlowStatus, FullQueuePolicy, Guarantee};
 use util::env;
 
 use super::args::{FlowCommand, FlowOptions, FlowOrigin, Format, Promise};
@@ -187,6 +187,8 @@ fn change(definition: &mut Definition, sql: Option<String>, to: Option<String>, 
     set(&mut definition.order_by, order_by);
     set(&mut definition.dead_letters, dead_letters);
     definition.rebirth = options.rebirth.unwrap_or(definition.rebirth);
+    definition.when_full = options.when_full.map(FullQueuePolicy::from).or(definition.when_full);
+    definition.dedup_window_ms = options.dedup_window.map_or(definition.dedup_window_ms, |window| window.0);
 }
 
 /// Changes where the messages come from, if that is given.
@@ -311,6 +313,11 @@ fn describe(details: &FlowDetails) -> String {
     rows.extend(definition.order_by.iter().map(|text| ("order by", text.clone())));
     rows.extend(definition.dead_letters.iter().map(|topic| ("dead letters", topic.clone())));
     rows.extend(definition.rebirth.then(|| ("rebirth", "yes".to_owned())));
+    rows.extend(definition.when_full.map(|policy| match policy {
+        FullQueuePolicy::Refuse => ("when full", "refuse".to_owned()),
+        FullQueuePolicy::DropOldest => ("when full", "drop-oldest".to_owned()),
+    }));
+    rows.extend(definition.dedup_window_ms.map(|ms| ("dedup window", format!("{} s", ms as f64 / 1_000.0))));
     rows.push(("paused", if definition.paused { "yes" } else { "no" }.to_owned()));
     if let Some(status) = &details.status {
         // The table of nodes lacks what waits in the cluster.

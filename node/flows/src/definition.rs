@@ -8,10 +8,11 @@ use mqtt::{Tenant, topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use sql::{Failed, Input, Row, Rows, Source, Statement, Template};
+use state::QueueOptions;
 
-use super::Republish;
 use super::inflow::Inlet;
 use super::tenancy::{external_name, mount, split_name};
+use super::{QueuePolicy, Republish};
 
 /// The scheme of targets in this cluster: `topic:alerts/${id}`.
 const TOPIC: &str = "topic:";
@@ -51,6 +52,16 @@ pub enum Guarantee {
     Cluster,
 }
 
+/// What happens when a flow's replicated queue is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FullQueuePolicy {
+    /// New publishes are refused, and reach no subscriber.
+    Refuse,
+    /// The oldest messages are dropped and counted.
+    DropOldest,
+}
+
 /// A flow: a SQL statement that selects messages, and a target that receives the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -83,6 +94,12 @@ pub struct Definition {
     /// Send Node Control/Rebirth to a Sparkplug edge node whose birth is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebirth: bool,
+    /// What a full queue does, with the guarantee `cluster`. Default: `refuse`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when_full: Option<FullQueuePolicy>,
+    /// With the guarantee `cluster`: ignore a message whose `msg-id` was seen within this window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_window_ms: Option<u64>,
     /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -153,6 +170,8 @@ pub struct Checked {
     pub dead_letters: String,
     /// See [`Definition::rebirth`].
     pub(crate) requests_rebirths: bool,
+    /// Of its queue in the cluster.
+    pub(crate) queue_policy: QueuePolicy,
     /// The parts of the target that are templates, to check what a row would expand to.
     pub(crate) templates: Vec<Template>,
 }
@@ -341,6 +360,10 @@ impl Definition {
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
         let dead_letters = mount(tenant.as_ref(), &dead_letters);
         Ok(Checked {
+            queue_policy: QueuePolicy {
+                drops_oldest: self.when_full == Some(FullQueuePolicy::DropOldest),
+                dedup_window_ms: self.dedup_window_ms,
+            },
             requests_rebirths: self.rebirth,
             tenant,
             statement,
@@ -363,12 +386,21 @@ impl Definition {
 
     /// Refuses an optional feature that would have no effect.
     fn check_features(&self, statement: &Statement) -> Result<(), BadFlow> {
-        let requirements = [(
-            "rebirth",
-            self.rebirth,
-            statement.decodes_sparkplug() && self.from.is_none(),
-            "sparkplug_decode, and no external source",
-        )];
+        const REPLICATED: &str = "the guarantee \"cluster\"";
+        let is_replicated = self.guarantee == Guarantee::Cluster;
+        QueueOptions { dedup_window_ms: self.dedup_window_ms, ..QueueOptions::default() }
+            .check()
+            .map_err(|error| BadFlow::new("dedup_window_ms", error.to_string()))?;
+        let requirements = [
+            ("when_full", self.when_full == Some(FullQueuePolicy::Refuse), is_replicated, REPLICATED),
+            ("dedup_window_ms", self.dedup_window_ms.is_some(), is_replicated, REPLICATED),
+            (
+                "rebirth",
+                self.rebirth,
+                statement.decodes_sparkplug() && self.from.is_none(),
+                "sparkplug_decode, and no external source",
+            ),
+        ];
         let unmet = requirements.into_iter().find(|(_, is_set, is_met, _)| *is_set && !is_met);
         unmet.map_or(Ok(()), |(field, .., what)| Err(BadFlow::new(field, format!("requires {what}"))))
     }

@@ -35,7 +35,7 @@ mod worker;
 mod worker_queue;
 
 pub use arrival::{Arrival, CLIENT_PREFIX, Id, Waiting};
-pub use definition::{BadFlow, Checked, Definition, Destination, Guarantee, check_name};
+pub use definition::{BadFlow, Checked, Definition, Destination, FullQueuePolicy, Guarantee, check_name};
 pub use inflow::Claim;
 pub use manager::{Flows, Parts};
 pub use memory::MemoryBounds;
@@ -47,4 +47,4 @@ pub use shares::{Contention, DeadLetterShares};
 pub use sparkplug::BirthStore;
 pub use status::FlowStatus;
 pub use tenancy::split_name;
-pub use worker_queue::{Amount, Cluster, Routing, WorkerQueue};
+pub use worker_queue::{Amount, Cluster, QueuePolicy, Routing, WorkerQueue};

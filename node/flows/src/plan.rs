@@ -213,7 +213,8 @@ impl Plan {
         };
         let of_source =
             self.inlet.as_ref().and_then(|inlet| inlet.open(&self.context).ok()?.sole_connection());
-        Some(Routing { filters, affinity: of_source.or_else(|| self.checked()?.sole_connection()) })
+        let policy = self.checked().map(|checked| checked.queue_policy).unwrap_or_default();
+        Some(Routing { filters, policy, affinity: of_source.or_else(|| self.checked()?.sole_connection()) })
     }
 }
 

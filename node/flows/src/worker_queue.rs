@@ -52,6 +52,14 @@ pub struct Routing {
     pub filters: Vec<Box<str>>,
     /// Flows with the same text here are read by the same node.
     pub affinity: Option<String>,
+    pub policy: QueuePolicy,
+}
+
+/// See the fields of [`Definition`](crate::Definition).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueuePolicy {
+    pub drops_oldest: bool,
+    pub dedup_window_ms: Option<u64>,
 }
 
 /// The queues of flows in the cluster. Errors are temporary, and say why.

@@ -24,7 +24,7 @@ const SINK_MAX_MS: u64 = 400;
 pub async fn run(broker: Arc<Broker>, history: History) {
     let name = FLOW.client_id.strip_prefix(CONSUMER_PREFIX).expect("the client id of a flow");
     let (queues, filters) = (Queues::new(&broker, QUEUE_BYTES), vec![FLOW.filter.into()]);
-    queues.route(name, Routing { filters: filters.clone(), affinity: None });
+    queues.route(name, Routing { filters: filters.clone(), ..Routing::default() });
     tokio::spawn(queues.clone().reconcile());
     while broker.state().settings().flow(name).is_none() {
         // Only its existence matters. Another node may be first.

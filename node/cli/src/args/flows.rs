@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use flows::FullQueuePolicy;
 
 use super::ApiArgs;
-use super::value::pair;
+use super::value::{Limit, age_limit, pair};
 
 #[derive(Debug, Subcommand)]
 pub enum FlowCommand {
@@ -175,10 +176,33 @@ pub struct FlowOptions {
     /// Request a rebirth from Sparkplug edge nodes whose birth is unknown.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub rebirth: Option<bool>,
+    /// What a full queue does, with the guarantee cluster. Defaults to refuse.
+    #[arg(long, value_enum)]
+    pub when_full: Option<WhenFull>,
+    /// With the guarantee cluster, ignore a message whose `msg-id` was seen within this window, such as 2m, or `none`.
+    #[arg(long, value_name = "DURATION", value_parser = age_limit)]
+    pub dedup_window: Option<Limit>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Promise {
     Node,
     Cluster,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum WhenFull {
+    /// Refuse new publishes, which then reach no local subscriber either.
+    Refuse,
+    /// Drop and count the oldest messages.
+    DropOldest,
+}
+
+impl From<WhenFull> for FullQueuePolicy {
+    fn from(policy: WhenFull) -> Self {
+        match policy {
+            WhenFull::Refuse => Self::Refuse,
+            WhenFull::DropOldest => Self::DropOldest,
+        }
+    }
 }

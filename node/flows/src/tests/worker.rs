@@ -36,6 +36,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         order_by: None,
         dead_letters: "dead".to_owned(),
         requests_rebirths: false,
+        queue_policy: crate::QueuePolicy::default(),
         templates: Vec::new(),
     };
     let mut definition = Definition::default();

@@ -7,6 +7,7 @@ mod queues;
 mod reader;
 mod retained;
 mod session;
+mod trim;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -77,7 +78,7 @@ impl FlowRunner {
             tokio::select! {
                 biased;
                 () = following => {}
-                _ = futures::future::join(queues.clone().follow_dead_letters(), queues.reconcile()) => {}
+                _ = futures::future::join(queues.clone().enforce_limits(), queues.reconcile()) => {}
             }
         });
         Ok(())

@@ -21,11 +21,12 @@ use super::births::ReplicatedBirths;
 use super::overflow::DeadLetterOverflow;
 use super::reader::QueueReader;
 use super::session::{Session, SourceClaim};
+use super::trim;
 
 /// How often the routes are checked until all have moved from sessions to queues.
 const MIGRATION_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a node looks for flows whose dead letters are at their limit.
-const DEAD_LETTER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a node looks for flows whose queues or dead letters are at their limit.
+const LIMIT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn client_of(flow: &str) -> Arc<str> {
     format!("{CONSUMER_PREFIX}{flow}").into()
@@ -86,7 +87,7 @@ impl Queues {
             };
             let outdated = self.outdated_routes().into_iter();
             // A command that is abandoned has ended this epoch, and the next one is a change.
-            join_all(outdated.map(|(flow, filters)| self.apply(&flow, FlowAction::Route { filters }))).await;
+            join_all(outdated.map(|route| broker.flow_queues.apply(route))).await;
             // The placeholder of an unloaded state has no sessions.
             if !self.has_queues()
                 && !self.has_subscribed_sessions()
@@ -103,34 +104,43 @@ impl Queues {
         }
     }
 
-    /// Keeps up to date which publishers this node refuses. Never returns.
-    pub async fn follow_dead_letters(self) {
+    /// Keeps up to date which publishers this node refuses, and trims the queues that drop their oldest. Never returns.
+    pub async fn enforce_limits(self) {
         loop {
             let flows: Vec<_> = self.0.routings.lock().keys().cloned().collect();
             self.0.overflow.retain(|flow| flows.binary_search(flow).is_ok());
             for flow in flows {
                 self.0.overflow.update(&flow).await;
+                if self.drops_oldest(&flow) && self.is_reader(&flow) {
+                    trim::drop_oldest(&self.0.broker, &flow).await;
+                }
                 tokio::task::coop::consume_budget().await;
             }
-            tokio::time::sleep(DEAD_LETTER_POLL_INTERVAL).await;
+            tokio::time::sleep(LIMIT_POLL_INTERVAL).await;
         }
     }
 
-    /// The flows that this node reads and whose routes differ from their definitions, with the filters of these.
-    fn outdated_routes(&self) -> Vec<(Arc<str>, Vec<Box<str>>)> {
+    /// A command for each flow that this node reads and whose route differs from its definition.
+    fn outdated_routes(&self) -> Vec<FlowCommand> {
         let all = self.0.routings.lock().clone().into_iter();
-        let outdated = all.filter(|(flow, Routing { filters, .. })| {
+        let outdated = all.filter_map(|(flow, Routing { filters, policy, .. })| {
             let state = self.0.broker.state();
+            let dedup_window_ms = policy.dedup_window_ms.filter(|_| state.cluster().has_bridges());
             // Only the limit that a migration leaves: nodes may be configured with different ones.
-            let lacks_limit = |queue: &state::WorkQueue| queue.config.max_bytes == Some(u64::MAX);
-            state.settings().flow(flow).is_some()
-                && (!is_routed(&state, flow, filters)
-                    || state.work_queues().get(&flow_queue(flow)).is_some_and(lacks_limit))
+            let differs = |queue: &state::WorkQueue| {
+                queue.config.max_bytes == Some(u64::MAX) || queue.options.dedup_window_ms != dedup_window_ms
+            };
+            let is_outdated = state.settings().flow(&flow).is_some()
+                && (!is_routed(&state, &flow, &filters)
+                    || state.work_queues().get(&flow_queue(&flow)).is_some_and(differs));
+            let route = FlowCommand::new(flow, self.0.max_bytes, FlowAction::Route { filters });
+            is_outdated.then_some(FlowCommand { dedup_window_ms, ..route })
         });
-        outdated
-            .filter(|(flow, _)| self.is_reader(flow))
-            .map(|(flow, routing)| (flow, routing.filters))
-            .collect()
+        outdated.filter(|command| self.is_reader(&command.flow)).collect()
+    }
+
+    fn drops_oldest(&self, flow: &str) -> bool {
+        self.0.routings.lock().get(flow).is_some_and(|routing| routing.policy.drops_oldest)
     }
 
     fn has_subscribed_sessions(&self) -> bool {
@@ -181,7 +191,7 @@ impl Queues {
         action: FlowAction,
     ) -> BoxFuture<'static, Result<u64, ChangeFailed>> {
         let queues = self.0.broker.flow_queues.clone();
-        let command = FlowCommand { flow: flow.into(), max_bytes: self.0.max_bytes, action };
+        let command = FlowCommand::new(flow.into(), self.0.max_bytes, action);
         Box::pin(async move { queues.apply(command).await })
     }
 
@@ -283,7 +293,7 @@ impl Cluster for Queues {
             let Some(max_bytes) = shared.overflow.bury_limit(&flow, contention).await else {
                 return Ok(count);
             };
-            let command = FlowCommand { flow, max_bytes, action: FlowAction::Bury { letters } };
+            let command = FlowCommand::new(flow, max_bytes, FlowAction::Bury { letters });
             let buried = shared.broker.flow_queues.apply(command).await;
             buried.map(|kept| count - kept).map_err(|error| error.to_string())
         })

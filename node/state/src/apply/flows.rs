@@ -27,7 +27,7 @@ pub(crate) struct FlowHandler<'a> {
 
 impl FlowHandler<'_> {
     pub(crate) fn apply(&mut self, command: &FlowCommand) -> Outcome {
-        let FlowCommand { flow, max_bytes, action } = command;
+        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops } = command;
         if self.cluster.settings.flow(flow).is_none() {
             return Outcome::Unchanged(Unchanged::NotFound);
         }
@@ -42,6 +42,7 @@ impl FlowHandler<'_> {
                 routing.index.remove_sink(&queue.config.filters, &sink);
                 routing.index.add_sink(filters, &sink);
                 queue.config = config(filters.clone(), *max_bytes);
+                queue.options.dedup_window_ms = *dedup_window_ms;
                 self.cx.effects.push(Effect::Declared);
                 self.unsubscribe_flow_session(flow);
                 Outcome::Ok
@@ -67,8 +68,20 @@ impl FlowHandler<'_> {
                 Outcome::Ok
             }
             FlowAction::Advance { feed, to } => {
+                let before = queue.totals.acknowledged;
                 if queue.feed == *feed && queue.advance(*to) {
                     feeds.note_release();
+                    if *drops {
+                        let count = std::mem::replace(&mut queue.totals.acknowledged, before) - before;
+                        queue.flow.dropped += count;
+                        let (consumer, reason) = (ConsumerId::WorkQueue(name), DropReason::QueueFull);
+                        self.cx.effects.push(Effect::Dropped(Dropped {
+                            consumer,
+                            reason,
+                            count,
+                            topic: None,
+                        }));
+                    }
                 }
                 Outcome::Ok
             }

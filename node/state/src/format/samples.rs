@@ -26,7 +26,12 @@ pub(super) fn samples_since_0_3() -> Samples {
     let memory = |bytes| Quotas { memory_bytes: Some(bytes), ..Quotas::default() };
     let config = TenantConfig { quotas: memory(2), user_quotas: memory(1) };
     let tenant = || "acme".parse().expect("a name");
+    let flow = |action| FlowCommand::new("f".into(), 1, action);
+    let (route, advance) =
+        (FlowAction::Route { filters: Vec::new() }, FlowAction::Advance { feed: 2, to: size(3) });
     vec![
+        ("FlowWithWindow", Command::Flow(FlowCommand { dedup_window_ms: Some(4), ..flow(route) })),
+        ("FlowDrop", Command::Flow(FlowCommand { drops: true, ..flow(advance) })),
         ("ClaimWithCredential", Command::Claim(claim)),
         ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
         ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
@@ -233,7 +238,7 @@ fn backlogs() -> Samples {
     vec![
         ("Advance", Command::Advance(vec![advance])),
         ("Discard", Command::Discard(Discard { gaps: vec![gap], consumers: vec![consumer()] })),
-        ("Flow", Command::Flow(FlowCommand { flow: "f".into(), max_bytes: 1, action })),
+        ("Flow", Command::Flow(FlowCommand::new("f".into(), 1, action))),
     ]
 }
 

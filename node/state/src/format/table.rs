@@ -18,8 +18,8 @@ use crate::routing::dedup::{RecordedId, TrackedSink};
 use crate::sessions::snapshot::ClaimItem;
 use crate::sharing::GroupCursor;
 use crate::{
-    ApiKey, Ban, Change, Claim, Command, Delayed, DelayedChange, Flow, Place, Publish, Quotas, Release,
-    Report, Stream, StreamCommand, TenantConfig, UserGroup, WorkCommand, release,
+    ApiKey, Ban, Change, Claim, Command, Delayed, DelayedChange, Flow, FlowCommand, Place, Publish, Quotas,
+    Release, Report, Stream, StreamCommand, TenantConfig, UserGroup, WorkCommand, release,
 };
 
 commands! {
@@ -138,7 +138,11 @@ commands! {
     [41, 9] since V0_2: WorkQueue(WorkCommand::Expire { name, feed, jobs });
     [41, 10] since V0_2: WorkQueue(WorkCommand::DiscardExpired { name, feed, jobs, letters });
 
-    [43] since V0_1_THIRD: Flow(command);
+    [43] since V0_1_THIRD: Flow(FlowCommand {
+        flow, max_bytes, action;
+        1 => dedup_window_ms since V0_3,
+        2 => drops since V0_3,
+    });
     [44] since V0_2: Reseed { seed, is_clock_step };
     [45] since V0_2: Discard(discard);
     [46] since V0_2: StateBudget(budget);

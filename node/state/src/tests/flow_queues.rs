@@ -8,7 +8,7 @@ const SESSION: &str = "$flow/f";
 const MAX_BYTES: u64 = 100;
 
 pub(super) fn command(action: FlowAction) -> Command {
-    Command::Flow(FlowCommand { flow: "f".into(), max_bytes: MAX_BYTES, action })
+    Command::Flow(FlowCommand::new("f".into(), MAX_BYTES, action))
 }
 
 pub(super) fn route() -> Command {

@@ -41,7 +41,7 @@ pub struct FlowState {
     pub checkpoint: Option<Arc<str>>,
     /// The flow had a session when the cluster reached [`V0_1_THIRD`](crate::release::V0_1_THIRD).
     pub predates_queues: bool,
-    /// Messages at QoS 0 that found the queue full.
+    /// Messages at QoS 0 that found the queue full, and those that made room for newer ones.
     pub dropped: u64,
 }
 
@@ -61,6 +61,18 @@ pub struct FlowCommand {
     /// The limit of the queue, as the origin has configured it. For `Bury`, it is raised by what is exempt.
     pub max_bytes: u64,
     pub action: FlowAction,
+    /// For `Route`: the deduplication window of the queue.
+    #[serde(skip)]
+    pub dedup_window_ms: Option<u64>,
+    /// For `Advance`: the messages were not sent, and count as dropped.
+    #[serde(skip)]
+    pub drops: bool,
+}
+
+impl FlowCommand {
+    pub fn new(flow: Arc<str>, max_bytes: u64, action: FlowAction) -> Self {
+        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false }
+    }
 }
 
 /// New variants go to the end.

@@ -10,6 +10,8 @@ export interface Definition {
   order_by?: string;
   dead_letters?: string;
   rebirth?: boolean;
+  when_full?: 'refuse' | 'drop-oldest';
+  dedup_window_ms?: number;
   paused?: boolean;
 }
 
@@ -69,6 +71,8 @@ export function tidy(definition: Definition): Definition {
     order_by: definition.order_by || undefined,
     dead_letters: definition.dead_letters || undefined,
     rebirth: definition.rebirth,
+    when_full: definition.when_full,
+    dedup_window_ms: definition.dedup_window_ms,
   };
 }
 
