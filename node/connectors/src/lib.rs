@@ -47,6 +47,7 @@ use std::sync::Arc;
 use ::mqtt::{Properties, Property, QoS};
 use futures::future::BoxFuture;
 use sql::Row;
+use util::env::Instant;
 
 pub use accounts::account_database;
 pub use batching::Batching;
@@ -82,6 +83,8 @@ pub struct Item {
     pub properties: Arc<[u8]>,
     /// When a node took the message, milliseconds since the Unix epoch.
     pub at_ms: u64,
+    /// Set only if the flow honors message expiry.
+    pub expires: Option<Instant>,
     pub row: Row,
 }
 

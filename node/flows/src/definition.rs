@@ -100,6 +100,9 @@ pub struct Definition {
     /// With the guarantee `cluster`: ignore a message whose `msg-id` was seen within this window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dedup_window_ms: Option<u64>,
+    /// Drop messages that expire before they are sent, and pass the remaining time on to MQTT and topic targets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expiry: bool,
     /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -172,6 +175,8 @@ pub struct Checked {
     pub(crate) requests_rebirths: bool,
     /// Of its queue in the cluster.
     pub(crate) queue_policy: QueuePolicy,
+    /// See [`Definition::expiry`].
+    pub(crate) honors_expiry: bool,
     /// The parts of the target that are templates, to check what a row would expand to.
     pub(crate) templates: Vec<Template>,
 }
@@ -252,6 +257,7 @@ impl Checked {
             retain: input.retain,
             properties: properties.clone(),
             at_ms: input.at_ms,
+            expires: None,
             row,
         };
         let mut key_bytes = 0;
@@ -360,6 +366,7 @@ impl Definition {
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
         let dead_letters = mount(tenant.as_ref(), &dead_letters);
         Ok(Checked {
+            honors_expiry: self.expiry,
             queue_policy: QueuePolicy {
                 drops_oldest: self.when_full == Some(FullQueuePolicy::DropOldest),
                 dedup_window_ms: self.dedup_window_ms,
@@ -392,6 +399,12 @@ impl Definition {
             .check()
             .map_err(|error| BadFlow::new("dedup_window_ms", error.to_string()))?;
         let requirements = [
+            (
+                "expiry",
+                self.expiry,
+                is_replicated || self.from.is_some(),
+                "the guarantee \"cluster\", or a source",
+            ),
             ("when_full", self.when_full == Some(FullQueuePolicy::Refuse), is_replicated, REPLICATED),
             ("dedup_window_ms", self.dedup_window_ms.is_some(), is_replicated, REPLICATED),
             (

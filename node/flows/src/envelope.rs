@@ -25,10 +25,13 @@ const EVENT: &str = "flow-event";
 /// `STATEMENT:FIRST-LAST,FIRST-LAST`; see [`Delivered`].
 const DELIVERED: &str = "flow-delivered";
 const BIRTH: &str = "flow-birth";
+/// By the cluster's clock. The envelope itself must not expire.
+const EXPIRES: &str = "flow-expires";
 /// Always the last one: what follows belongs to the message.
 const ID: &str = "flow-id";
 
-const NAMES: [&str; 9] = [REASON, CLIENT_ID, USERNAME, ADDRESS, TIMESTAMP, EVENT, DELIVERED, BIRTH, ID];
+const NAMES: [&str; 10] =
+    [REASON, CLIENT_ID, USERNAME, ADDRESS, TIMESTAMP, EVENT, DELIVERED, BIRTH, EXPIRES, ID];
 
 const REASON_BYTES_MAX: usize = 1_024;
 
@@ -48,6 +51,7 @@ pub fn seal(client_id: &str, waiting: &Waiting, reason: Option<&str>) -> Arc<Mes
         (EVENT, event.as_ref().map(|_| "true")),
         (DELIVERED, delivered.as_deref().map(write_delivered).as_deref()),
         (BIRTH, birth_position.map(write_position).as_deref()),
+        (EXPIRES, (message.expires_at_ms > 0).then(|| message.expires_at_ms.to_string()).as_deref()),
         (ID, Some(&id.to_string())),
     ] {
         let mut one = Vec::new();
@@ -123,7 +127,7 @@ pub fn unambiguous_properties(letter: &Message) -> Vec<u8> {
 fn unseal(envelope: &Message) -> Option<Waiting> {
     let (mut publisher, mut username, mut address) = ("", None, None);
     let (mut at_ms, mut is_event, mut delivered) = (0, false, None);
-    let mut birth_position = None;
+    let (mut birth_position, mut expires_at_ms) = (None, 0);
     let mut all = Properties::new(&envelope.properties);
     let id = loop {
         let Property::UserProperty(name, value) = all.next()? else { return None };
@@ -135,6 +139,7 @@ fn unseal(envelope: &Message) -> Option<Waiting> {
             EVENT => is_event = true,
             DELIVERED => delivered = read_delivered(value).map(Box::new),
             BIRTH => birth_position = read_position(value),
+            EXPIRES => expires_at_ms = value.parse().ok()?,
             ID => break Id::parse(value)?,
             _ => {}
         }
@@ -149,6 +154,7 @@ fn unseal(envelope: &Message) -> Option<Waiting> {
         payload: parts.next().unwrap_or_default().into(),
         properties: properties.into(),
         publisher: publisher.into(),
+        expires_at_ms,
         ..*envelope
     };
     let arrival = Arrival { at_ms, message: Arc::new(message), username, address, event, birth_position };

@@ -18,7 +18,7 @@ use super::backoff::Backoff;
 use super::flow::Flow;
 use super::sparkplug::RemoteBirths;
 use super::tenancy::external_name;
-use super::{Amount, Arrival, BirthStore, Id, Waiting, WorkerQueue};
+use super::{Amount, Arrival, BirthStore, Id, Publish, Waiting, WorkerQueue};
 
 /// A checkpoint costs a commit, and only matters if the other system loses the flow's position.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -93,6 +93,8 @@ pub(crate) struct Inflow {
 
 /// The part of it that needs the claim.
 struct Reader {
+    /// Has the clock by which messages expire.
+    clock: Option<Arc<dyn Publish>>,
     flow: Arc<Flow>,
     server: Box<str>,
     open_source: Opener,
@@ -133,6 +135,11 @@ impl Inflow {
         self
     }
 
+    pub fn with_clock(mut self, clock: Arc<dyn Publish>) -> Self {
+        self.reader.clock = Some(clock);
+        self
+    }
+
     pub(crate) fn reading(
         flow: Arc<Flow>,
         server: Box<str>,
@@ -140,6 +147,7 @@ impl Inflow {
         claim: Box<dyn Claim>,
     ) -> Self {
         let reader = Reader {
+            clock: None,
             flow,
             server,
             open_source,
@@ -302,7 +310,11 @@ impl Reader {
         self.amount.bytes += bytes?;
         self.amount.messages += 1;
         let id = id_of(&self.flow.name, &self.server, &record);
-        let Record { topic, key, payload, qos, retain, properties, at_ms, .. } = record;
+        let Record { topic, key, payload, qos, retain, properties, at_ms, expiry_s, .. } = record;
+        let expires_at_ms = expiry_s.zip(self.clock.as_ref()).map_or(0, |(expiry_s, clock)| {
+            let left_ms = (u64::from(expiry_s) * 1_000).saturating_sub(read_at_ms.saturating_sub(at_ms));
+            clock.clock_ms() + left_ms
+        });
         let message = Message {
             topic: topic.into(),
             payload: payload.into(),
@@ -310,7 +322,7 @@ impl Reader {
             properties: session::stamps::strip(&properties).unwrap_or(properties).into(),
             qos,
             retain,
-            expires_at_ms: 0,
+            expires_at_ms,
             publisher: key.into(),
         };
         let at_ms = if at_ms == 0 { read_at_ms } else { at_ms };

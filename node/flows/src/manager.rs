@@ -427,6 +427,7 @@ impl Flows {
                 let (flow, claim) = (running.flow.clone(), self.services.cluster.claim(name));
                 let inflow = Box::new(
                     Inflow::new(flow, inlet.clone(), plan.context.clone(), claim)
+                        .with_clock(self.services.publish.clone())
                         .with_births(inlet, plan.births.clone()),
                 );
                 let (plan, plans) = watch::channel(plan.clone());

@@ -44,6 +44,11 @@ pub trait Publish: Send + Sync {
         async {}.boxed()
     }
 
+    /// The cluster's clock, by which messages expire.
+    fn clock_ms(&self) -> u64 {
+        0
+    }
+
     /// See [`state::Settings::tenant_retired_ms`].
     fn tenant_retired_ms(&self, _tenant: &str) -> u64 {
         0
@@ -85,7 +90,12 @@ impl Republish {
             let is_retired = |tenant: &str| {
                 !self.is_foreign && self.tenant.is_none() && item.at_ms < publish.tenant_retired_ms(tenant)
             };
-            match self.message(client_id, item) {
+            let mut message = self.message(client_id, item);
+            if let (Ok(message), Some(expires)) = (&mut message, item.expires) {
+                let left_ms = expires.saturating_duration_since(env::now()).as_millis() as u64;
+                Arc::make_mut(message).expires_at_ms = publish.clock_ms() + left_ms;
+            }
+            match message {
                 Ok(message) if tenant::of_topic(final_topic(&message.topic)).is_some_and(is_retired) => {
                     report.reject(row, "its tenant was removed after the message arrived");
                 }

@@ -17,7 +17,7 @@ pub struct FlowStatus {
     pub sent: u64,
     /// Messages that failed evaluation, and rows that the target rejected permanently.
     pub failed: u64,
-    /// Messages dropped for lack of buffer space.
+    /// Messages dropped for lack of buffer space, or because they expired.
     pub dropped: u64,
     /// Messages queued for the target.
     pub waiting: u64,

@@ -182,6 +182,9 @@ pub struct FlowOptions {
     /// With the guarantee cluster, ignore a message whose `msg-id` was seen within this window, such as 2m, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = age_limit)]
     pub dedup_window: Option<Limit>,
+    /// Honor message expiry, with the guarantee cluster or an MQTT source.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub expiry: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -7,6 +7,7 @@ pub use ::mqtt::bridge::HOPS;
 use ::mqtt::bridge::{ORIGIN_ID, ORIGIN_TIME, user_property};
 use ::mqtt::{ForwardProperties, Properties, Property, Publication, QoS, encode, topic};
 use sql::Template;
+use util::env::Instant;
 use util::settings::HostPort;
 
 use crate::seal::{Content, PublicKey, Seal, Sealer};
@@ -118,6 +119,7 @@ pub struct Draft {
     properties: Vec<u8>,
     qos: QoS,
     retain: bool,
+    expires: Option<Instant>,
     /// It has been there, or in this cluster before.
     pub has_returned: bool,
     /// No broker can take it.
@@ -208,6 +210,7 @@ impl Form {
             properties,
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
+            expires: item.expires,
             has_returned,
         }
     }
@@ -231,6 +234,12 @@ impl Draft {
     pub fn has_many_properties(&self) -> bool {
         const USUAL_MAX: usize = 100;
         Properties::new(&self.properties).count() > USUAL_MAX
+    }
+
+    /// The remaining lifetime, rounded up. Some brokers take 0 for none.
+    pub fn expiry_s(&self, now: Instant) -> Option<u32> {
+        let seconds = self.expires?.saturating_duration_since(now).as_millis().div_ceil(1_000);
+        Some(u32::try_from(seconds).unwrap_or(u32::MAX).max(1))
     }
 
     /// The message as a broker with these limits takes it.

@@ -294,8 +294,12 @@ impl Outbox {
                 }
                 None => self.packet_id(message.qos, now).ok_or(None)?,
             };
-            let packet =
-                PublishOut { packet_id, dup: earlier.is_some(), ..PublishOut::new(self.version, &message) };
+            let packet = PublishOut {
+                packet_id,
+                dup: earlier.is_some(),
+                expiry_s: row.draft.expiry_s(now),
+                ..PublishOut::new(self.version, &message)
+            };
             let length = encode::publish_len(&packet);
             if length > limits.maximum_packet_size as usize || encode::publish(out, &packet).is_err() {
                 // The broker would disconnect [MQTT-3.2.2-15].

@@ -38,6 +38,8 @@ pub struct Record {
     pub is_redelivery: bool,
     /// When it was written there, milliseconds since the Unix epoch.
     pub at_ms: u64,
+    /// Its message expiry interval at that time.
+    pub expiry_s: Option<u32>,
 }
 
 /// Why a [`Source`] failed. The texts come from the other system or its client library, with secrets redacted.

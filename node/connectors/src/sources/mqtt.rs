@@ -136,6 +136,7 @@ impl Topics {
             is_redelivery: publish.dup,
             properties: properties.unwrap_or_default(),
             at_ms: arrival.at_ms,
+            expiry_s: publish.expiry_s,
         })
     }
 

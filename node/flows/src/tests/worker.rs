@@ -37,6 +37,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         dead_letters: "dead".to_owned(),
         requests_rebirths: false,
         queue_policy: crate::QueuePolicy::default(),
+        honors_expiry: false,
         templates: Vec::new(),
     };
     let mut definition = Definition::default();

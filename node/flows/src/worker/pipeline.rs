@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Action, Outcome, Report};
+use connectors::{Action, Item, Outcome, Report};
 use futures::future::{FutureExt as _, join, join_all, pending};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -188,6 +188,7 @@ impl<'a> Pipeline<'a> {
                 }
             };
             self.count(&waiting, &evaluated);
+            let expires = self.expiry_of(&waiting);
             {
                 let bytes = evaluated.bytes();
                 let State { window, scheduler, .. } = &mut *self.state.lock();
@@ -195,7 +196,8 @@ impl<'a> Pipeline<'a> {
                     Evaluated::Rows(rows, failures) => {
                         let (is_oversized, now) = (permit.is_some(), env::now());
                         window.evaluated(rows.len(), failures, bytes, permit);
-                        for (item, index, bytes) in rows {
+                        for (mut item, index, bytes) in rows {
+                            item.expires = expires;
                             scheduler.push(item, Ticket::new(number, index, bytes), now);
                         }
                         if is_oversized {
@@ -219,6 +221,23 @@ impl<'a> Pipeline<'a> {
         if count > 0 {
             self.changed.notify_waiters();
         }
+    }
+
+    fn expiry_of(&self, waiting: &Waiting) -> Option<Instant> {
+        let at_ms =
+            Some(waiting.arrival.message.expires_at_ms).filter(|ms| *ms > 0 && self.checked.honors_expiry)?;
+        Some(env::now() + Duration::from_millis(at_ms.saturating_sub(self.services.publish.clock_ms())))
+    }
+
+    /// Drops the expired rows of a batch, and returns the others to the scheduler.
+    fn drop_expired(&self, batch: Batch) {
+        let outcome = |item| if has_expired(item) { Outcome::Skipped } else { Outcome::Pending };
+        let report = Report { outcomes: batch.items.iter().map(outcome).collect(), outage: None };
+        let mut state = self.state.lock();
+        let expired = state.scheduler.report(batch, report, env::now());
+        self.flow.counters.dropped(expired.len() as u64, "messages expired before they could be sent");
+        state.window.settle(expired, self.plan.checksum);
+        self.changed.notify_waiters();
     }
 
     fn unevaluated(&self) -> Option<(u64, Waiting)> {
@@ -255,6 +274,7 @@ impl<'a> Pipeline<'a> {
                 }
             };
             match next {
+                Next::Send(batch) if batch.items.iter().any(has_expired) => self.drop_expired(batch),
                 Next::Send(batch) => {
                     let report = self.deliver(&mut lane.action, lane.in_flight.insert(batch)).await;
                     self.settle(lane.in_flight.take().expect("it was just inserted"), report);
@@ -336,6 +356,10 @@ impl<'a> Pipeline<'a> {
             }
         }
     }
+}
+
+fn has_expired(item: &Item) -> bool {
+    item.expires.is_some_and(|at| at <= env::now())
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

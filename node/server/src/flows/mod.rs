@@ -192,6 +192,10 @@ fn tenant_identities(broker: &Broker, flows: &[(Arc<str>, Flow)]) -> BTreeMap<Ar
 struct Publisher(Arc<Broker>);
 
 impl Publish for Publisher {
+    fn clock_ms(&self) -> u64 {
+        self.0.clock().now_ms()
+    }
+
     fn throttle<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(self.0.quotas.throttle(tenant))
     }

@@ -12,6 +12,7 @@ export interface Definition {
   rebirth?: boolean;
   when_full?: 'refuse' | 'drop-oldest';
   dedup_window_ms?: number;
+  expiry?: boolean;
   paused?: boolean;
 }
 
@@ -73,6 +74,7 @@ export function tidy(definition: Definition): Definition {
     rebirth: definition.rebirth,
     when_full: definition.when_full,
     dedup_window_ms: definition.dedup_window_ms,
+    expiry: definition.expiry,
   };
 }
 
