@@ -190,6 +190,7 @@ fn change(definition: &mut Definition, sql: Option<String>, to: Option<String>, 
     definition.when_full = options.when_full.map(FullQueuePolicy::from).or(definition.when_full);
     definition.dedup_window_ms = options.dedup_window.map_or(definition.dedup_window_ms, |window| window.0);
     definition.expiry = options.expiry.unwrap_or(definition.expiry);
+    set(&mut definition.status_topic, options.status_topic);
 }
 
 /// Changes where the messages come from, if that is given.
@@ -320,6 +321,7 @@ fn describe(details: &FlowDetails) -> String {
     }));
     rows.extend(definition.dedup_window_ms.map(|ms| ("dedup window", format!("{} s", ms as f64 / 1_000.0))));
     rows.extend(definition.expiry.then(|| ("expiry", "honored".to_owned())));
+    rows.extend(definition.status_topic.iter().map(|topic| ("status topic", topic.clone())));
     rows.push(("paused", if definition.paused { "yes" } else { "no" }.to_owned()));
     if let Some(status) = &details.status {
         // The table of nodes lacks what waits in the cluster.

@@ -12,7 +12,7 @@ use state::QueueOptions;
 
 use super::inflow::Inlet;
 use super::tenancy::{external_name, mount, split_name};
-use super::{QueuePolicy, Republish};
+use super::{QueuePolicy, Republish, backlog_report};
 
 /// The scheme of targets in this cluster: `topic:alerts/${id}`.
 const TOPIC: &str = "topic:";
@@ -103,6 +103,9 @@ pub struct Definition {
     /// Drop messages that expire before they are sent, and pass the remaining time on to MQTT and topic targets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expiry: bool,
+    /// A topic at the target MQTT broker, to which the flow reports its backlog as a retained message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status_topic: Option<String>,
     /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -177,6 +180,8 @@ pub struct Checked {
     pub(crate) queue_policy: QueuePolicy,
     /// See [`Definition::expiry`].
     pub(crate) honors_expiry: bool,
+    /// Publishes to [`Definition::status_topic`].
+    pub(crate) status_target: Option<Box<dyn Connector>>,
     /// The parts of the target that are templates, to check what a row would expand to.
     pub(crate) templates: Vec<Template>,
 }
@@ -366,6 +371,7 @@ impl Definition {
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
         let dead_letters = mount(tenant.as_ref(), &dead_letters);
         Ok(Checked {
+            status_target: backlog_report::target(self, name)?,
             honors_expiry: self.expiry,
             queue_policy: QueuePolicy {
                 drops_oldest: self.when_full == Some(FullQueuePolicy::DropOldest),
@@ -399,6 +405,7 @@ impl Definition {
             .check()
             .map_err(|error| BadFlow::new("dedup_window_ms", error.to_string()))?;
         let requirements = [
+            ("status_topic", self.status_topic.is_some(), is_replicated, REPLICATED),
             (
                 "expiry",
                 self.expiry,

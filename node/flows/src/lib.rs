@@ -5,6 +5,7 @@
 
 mod arrival;
 
+mod backlog_report;
 mod backoff;
 mod counters;
 mod definition;
@@ -35,6 +36,7 @@ mod worker;
 mod worker_queue;
 
 pub use arrival::{Arrival, CLIENT_PREFIX, Id, Waiting};
+pub use backlog_report::Backlog;
 pub use definition::{BadFlow, Checked, Definition, Destination, FullQueuePolicy, Guarantee, check_name};
 pub use inflow::Claim;
 pub use manager::{Flows, Parts};

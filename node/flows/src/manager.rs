@@ -32,7 +32,7 @@ use super::plan::{Plan, Surroundings};
 use super::queue::{Keeper, Limits, Origin, Queue, Reader};
 use super::tap::{FlowTap, Sorter};
 use super::worker::{Services, Worker};
-use super::{Cluster, FlowStatus, Guarantee, MemoryBounds, Publish, WorkerQueue};
+use super::{Cluster, FlowStatus, Guarantee, MemoryBounds, Publish, WorkerQueue, backlog_report};
 
 /// How long [`Flows::stop`] lets batches that are under way finish.
 const FINISH: Duration = Duration::from_millis(1_200);
@@ -401,6 +401,11 @@ impl Flows {
 
     fn read_cluster_queue(&self, running: &mut Running) {
         if running.cluster_worker.is_none() {
+            env::spawn(backlog_report::run(
+                running.flow.clone(),
+                running.plan.subscribe(),
+                self.services.cluster.clone(),
+            ));
             let backlog = self.services.cluster.open(&running.flow.name);
             running.cluster_worker =
                 Some(self.spawn_worker(&running.flow, backlog, false, running.plan.subscribe()));

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, pending, ready};
 use mqtt::Message;
 use state::FlowLetter;
 
-use super::{Arrival, BirthStore, Claim, Contention, Waiting};
+use super::{Arrival, Backlog, BirthStore, Claim, Contention, Waiting};
 
 /// A queue that one worker reads. The worker may drop any of these futures.
 pub trait WorkerQueue: Send {
@@ -72,6 +72,11 @@ pub trait Cluster: Send + Sync {
 
     /// Whether anything waits in the queue. It may, whatever the guarantee is now.
     fn has_backlog(&self, flow: &str) -> bool;
+
+    /// `None`: this node does not read the queue, or has no lease.
+    fn backlog_if_reader(&self, _flow: &str) -> Option<Backlog> {
+        None
+    }
 
     /// How many messages the queue has lost to its limits since the last call. Each loss is counted by one node.
     fn dropped(&self, flow: &str) -> u64;

@@ -185,6 +185,9 @@ pub struct FlowOptions {
     /// Honor message expiry, with the guarantee cluster or an MQTT source.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub expiry: Option<bool>,
+    /// Report the backlog to this topic at the target MQTT broker, with the guarantee cluster.
+    #[arg(long, value_name = "TOPIC")]
+    pub status_topic: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

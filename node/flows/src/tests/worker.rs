@@ -38,6 +38,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         requests_rebirths: false,
         queue_policy: crate::QueuePolicy::default(),
         honors_expiry: false,
+        status_target: None,
         templates: Vec::new(),
     };
     let mut definition = Definition::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use accounting::Owner;
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
-use flows::{Amount, Arrival, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
+use flows::{Amount, Arrival, Backlog, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
 use futures::future::{BoxFuture, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
@@ -237,6 +237,13 @@ impl Cluster for Queues {
 
     fn has_backlog(&self, flow: &str) -> bool {
         self.uses_session(flow) || self.amount(flow).0.messages > 0
+    }
+
+    fn backlog_if_reader(&self, flow: &str) -> Option<Backlog> {
+        (self.is_reader(flow) && self.0.broker.node.may_acknowledge()).then(|| {
+            let (waiting, dead_letters) = self.amount(flow);
+            Backlog { waiting, dead_letters, dropped: self.dropped_ever(flow) }
+        })
     }
 
     fn dropped(&self, flow: &str) -> u64 {

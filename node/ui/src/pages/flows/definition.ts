@@ -13,6 +13,7 @@ export interface Definition {
   when_full?: 'refuse' | 'drop-oldest';
   dedup_window_ms?: number;
   expiry?: boolean;
+  status_topic?: string;
   paused?: boolean;
 }
 
@@ -75,6 +76,7 @@ export function tidy(definition: Definition): Definition {
     when_full: definition.when_full,
     dedup_window_ms: definition.dedup_window_ms,
     expiry: definition.expiry,
+    status_topic: definition.status_topic,
   };
 }
 
