@@ -161,7 +161,8 @@ class Reader:
         self._busy.remove(running)
         self._begin = len(self.text)
         running.terminal.type("\x03")
-        if code := self._end_of(running.terminal, step.line, running.command):
+        said = re.search(r"#.*\bexit code (\d+)", running.command)
+        if (code := self._end_of(running.terminal, step.line, running.command)) != (int(said[1]) if said else 0):
             raise Failed(step.line, f"exit code {code} after Ctrl-C of: {running.command}")
 
     def _wait(self, holds: Callable[[], object], line: int, otherwise: str) -> None:

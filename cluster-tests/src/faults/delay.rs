@@ -14,6 +14,7 @@ use super::links::{LinkState, forward};
 #[derive(Debug)]
 pub struct DelayProxy {
     address: SocketAddr,
+    link: watch::Sender<LinkState>,
     _runtime: Runtime,
 }
 
@@ -25,18 +26,19 @@ impl DelayProxy {
         let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
         let address = listener.local_addr()?;
         let link = watch::Sender::new(LinkState { delay: round_trip / 2, ..LinkState::default() });
+        let state = link.subscribe();
         runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 // Unbounded: a pipeline of small writes would exhaust any fixed number of chunks within the delay.
-                tokio::spawn(forward(
-                    client,
-                    server,
-                    [link.subscribe(), link.subscribe()],
-                    Semaphore::MAX_PERMITS,
-                ));
+                tokio::spawn(forward(client, server, [state.clone(), state.clone()], Semaphore::MAX_PERMITS));
             }
         });
-        Ok(DelayProxy { address, _runtime: runtime })
+        Ok(DelayProxy { address, link, _runtime: runtime })
+    }
+
+    /// A cut link carries nothing, and closes no connection.
+    pub fn set_cut(&self, is_cut: bool) {
+        self.link.send_modify(|link| link.open = !is_cut);
     }
 
     pub fn address(&self) -> SocketAddr {

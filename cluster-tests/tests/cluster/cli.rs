@@ -252,6 +252,7 @@ fn flows(folder: &Path, operator: &mut Operator) {
     operator.run("flow pause", "hot", "");
     operator.run("flow resume", "hot", "");
     operator.run("flow test", "hot --topic hall/door --payload open", "");
+    operator.run("bridge add", "site mqtt://127.0.0.1:1 --up site/# --when-full refuse", "");
     operator.run("flow export", "", "");
     let file = folder.join("flows.toml");
     fs::write(&file, "[cold]\nsql = 'SELECT * FROM \"hall/+\"'\nto = 'topic:other'\n").expect("written");

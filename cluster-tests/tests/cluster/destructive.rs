@@ -143,7 +143,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users rm", "users presence",
     "users generate",
     "users import", "users scram", "groups join", "rules set", "rules add", "rules rm", "rules import", "acl check",
-    "ban add", "ban rm", "apikey add", "apikey rm", "flow add", "flow test", "flow pause", "flow resume", "flow export",
+    "ban add", "ban rm", "apikey add", "apikey rm", "bridge add", "flow add", "flow test", "flow pause", "flow resume", "flow export",
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
     "mqtt sub", "failover test", "config check", "config example", "config schema", "config running", "config reload",
     "completions", "man", "cluster rebalance", "tenants add", "tenants set", "users quotas", "schema add", "schema rm",

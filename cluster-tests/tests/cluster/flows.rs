@@ -28,6 +28,10 @@ impl Secrets {
         Secrets(folder)
     }
 
+    pub fn add(&self, name: &str, value: &str) {
+        fs::write(self.0.path().join(name), value).expect("written");
+    }
+
     /// The configuration of each node.
     pub fn config(&self) -> String {
         let folder = self.0.path();

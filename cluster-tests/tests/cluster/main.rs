@@ -97,6 +97,7 @@ mod servers;
 mod sessions;
 mod shared;
 mod shared_logins;
+mod site_bridge;
 mod sparkplug_apps;
 mod stale_api;
 mod start;

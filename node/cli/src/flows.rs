@@ -1,5 +1,6 @@
 //! `rookery flow …`
 
+pub mod bridge;
 mod samples;
 
 use std::collections::BTreeMap;

@@ -95,6 +95,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Subs(command) => block_on(subscriptions::run_subs(command, format)),
         Command::Topics(command) => block_on(subscriptions::run_topics(command, format)),
         Command::Listeners(command) => block_on(subscriptions::run_listeners(command, format)),
+        Command::Bridge(args::BridgeCommand::Add(args)) => block_on(flows::bridge::add(args, format)),
         Command::Flow(command) => block_on(flows::run(command, format)),
         Command::Schema(command) => block_on(schemas::run(command, format)),
         Command::Import(args) => block_on(import::run(args, format)),

@@ -156,6 +156,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("flow resume", document::<FlowDetails>()),
     ("flow export", Prints::File("a file of flows")),
     ("flow import", document::<FlowsImported>()),
+    ("bridge add", document::<Vec<FlowDetails>>()),
     ("schema ls", document::<Vec<SchemaInfo>>()),
     ("schema show", document::<SchemaDetails>()),
     ("schema add", document::<SchemaDetails>()),

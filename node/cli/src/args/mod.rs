@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod backup;
 mod bench;
+mod bridges;
 mod chart;
 mod clients;
 mod cluster;
@@ -34,6 +35,7 @@ pub use access::{AclCommand, BanCommand, GenerateArgs, GroupsCommand, RulesComma
 pub use api::{ApiArgs, ApiKeyCommand, NodeArgs};
 pub use backup::{BackupArgs, BackupCommand};
 pub use bench::{BenchArgs, Work};
+pub use bridges::{BridgeArgs, BridgeCommand};
 pub use chart::ChartCommand;
 pub use clients::{
     ClientFilterArgs, ClientsCommand, ListenersCommand, SessionKind, SessionState, SubsCommand, TopicArgs,
@@ -141,6 +143,9 @@ pub enum Command {
     /// Send messages and events to databases, services and other brokers.
     #[command(subcommand)]
     Flow(FlowCommand),
+    /// Connect this site to a central broker, without losing messages in an outage.
+    #[command(subcommand)]
+    Bridge(BridgeCommand),
     /// Manage the Protobuf schemas that flows decode payloads with.
     #[command(subcommand)]
     Schema(SchemaCommand),
@@ -366,6 +371,8 @@ mod tests {
             "rookery apikey ls",
             "rookery apikey add ci --role operator --for 90d",
             "rookery apikey rm ci -o json",
+            "rookery bridge add s mqtt://c --up a --up b --when-full drop-oldest",
+            "rookery bridge add s mqtt://c --down a",
             "rookery flow ls",
             "rookery flow show hot -o json",
             "rookery flow add hot SELECT --to topic:a --with a=1 --with b= --guarantee cluster --paused",
@@ -466,6 +473,8 @@ mod tests {
             "rookery flow test hot",
             "rookery flow test hot --payload x",
             "rookery flow test hot f --topic a",
+            "rookery bridge add s mqtt://c",
+            "rookery bridge add s mqtt://c --up a",
             "rookery flow import",
             "rookery backup",
             "rookery backup check",
