@@ -57,6 +57,7 @@ mod growth;
 mod harness;
 mod identities;
 mod idle;
+mod idle_log;
 mod import;
 mod isolation_buffers;
 mod isolation_disk;

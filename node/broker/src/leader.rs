@@ -44,7 +44,7 @@ impl LeaderDuties {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {
-                    let now = env::now();
+                    let (now, is_idle) = (env::now(), self.node.log.idle_ticks.begin_tick());
                     if now.saturating_duration_since(reported) >= WALL_CLOCK_INTERVAL {
                         reported = now;
                         self.node.report_wall_clock();
@@ -55,12 +55,18 @@ impl LeaderDuties {
                         (sweep, delivery) = (None, None);
                         continue;
                     };
-                    // One tick at a time, or they would pile up while nothing can be committed.
-                    if tick.is_none() {
+                    let is_alone = members.len() == 1 && self.node.live_peers().is_empty();
+                    if is_idle && is_alone && tick.is_none() && self.withhold_tick() {
+                        last = now;
+                    } else if tick.is_none() {
+                        // One tick at a time, or they would pile up while nothing can be committed.
                         let elapsed_ms = now.saturating_duration_since(last).as_millis() as u64;
                         last = now;
                         tick = Some(self.node.log.propose_with_signal(self.tick(elapsed_ms)));
                         self.forget_removed_members(&members);
+                        if is_alone {
+                            self.node.log.idle_ticks.watch();
+                        }
                     }
                 }
                 // More may be due now.
@@ -94,6 +100,13 @@ impl LeaderDuties {
         }
     }
 
+    fn withhold_tick(&self) -> bool {
+        let (state, now_ms) = (self.node.state(), self.node.clock.lead());
+        self.node.is_clock_known()
+            && !state.needs_tick(now_ms)
+            && self.node.log.idle_ticks.withhold(now_ms, state.cluster().clock_ms())
+    }
+
     /// Proposes `Removed` for former members, including those that left below the serving level.
     fn forget_removed_members(&self, members: &[NodeId]) {
         let removed = self.node.state().cluster().removed_clock_reporters(members);
@@ -108,7 +121,8 @@ impl LeaderDuties {
             let state = self.node.state();
             // What began between two ticks was counted from the earlier one, and must not expire early
             // because of that.
-            let until_ms = state.cluster().session_clock_ms().saturating_sub(TICK_MS);
+            let until_ms =
+                (state.cluster().session_clock_ms() + self.node.withheld_ms(&state)).saturating_sub(TICK_MS);
             state.due_with(until_ms, cursor, SWEEP_MAX, |topic| self.index.read().fan_out(topic))
         };
         if due.is_empty() {

@@ -116,11 +116,21 @@ impl LocalNode {
         is_known.then(|| self.clock.now_ms())
     }
 
+    /// The time of the ticks that an idle node has [withheld](super::idle_ticks) from `state`.
+    pub(crate) fn withheld_ms(&self, state: &State) -> u64 {
+        self.log.idle_ticks.lag_ms(state.cluster().clock_ms())
+    }
+
+    /// The state's clock, including those.
+    pub fn ticked_clock_ms(&self, state: &State) -> u64 {
+        state.cluster().clock_ms() + self.withheld_ms(state)
+    }
+
     /// This node's estimate of the clock by which sessions expire, milliseconds.
     pub fn session_clock_ms(&self) -> u64 {
         let state = self.state();
         let since_tick_ms = self.clock.now_ms().saturating_sub(state.cluster().clock_ms());
-        state.cluster().session_clock_ms() + since_tick_ms.min(CLOCK_STEP_MAX_MS)
+        state.cluster().session_clock_ms() + since_tick_ms.min(self.withheld_ms(&state) + CLOCK_STEP_MAX_MS)
     }
 
     /// The cluster's date, in milliseconds since the Unix epoch. The state must not be locked.

@@ -10,6 +10,7 @@ use state::{ApiCredential, Cluster, Command, LogIndex, Outcome, Unchanged};
 use tokio::sync::oneshot;
 
 use super::credential::current_credential;
+use super::idle_ticks::IdleTicks;
 
 /// How long [`Log::catch_up`] waits.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,13 +29,14 @@ pub enum ChangeFailed {
 pub struct Log {
     proposer: Arc<dyn Propose>,
     lease: Arc<Lease>,
+    pub(crate) idle_ticks: IdleTicks,
     /// See [`Cluster::checks_credentials`].
     checks_credentials: AtomicBool,
 }
 
 impl Log {
     pub(super) fn new(proposer: Arc<dyn Propose>, lease: Arc<Lease>) -> Self {
-        Self { proposer, lease, checks_credentials: AtomicBool::new(false) }
+        Self { proposer, lease, idle_ticks: IdleTicks::default(), checks_credentials: AtomicBool::new(false) }
     }
 
     /// A command that changes nothing. Once it is applied, so is everything that was committed or proposed before it.
@@ -84,16 +86,19 @@ impl Log {
     }
 
     pub(crate) fn propose(&self, command: Command, done: Done) {
+        self.idle_ticks.release(&*self.proposer);
         self.proposer.propose(command, done);
     }
 
     /// As [`Self::propose`]. The command is dropped once it is not `needed` any more, unless it is in a log by then.
     pub(crate) fn propose_while(&self, command: Command, needed: StillNeeded, done: Done) {
+        self.idle_ticks.release(&*self.proposer);
         self.proposer.propose_while(command, needed, done);
     }
 
     /// As [`Self::propose`]; `persisted` is called when the command is on this node's disk.
     pub(crate) fn propose_persisted(&self, command: Command, persisted: Persisted, done: Done) {
+        self.idle_ticks.release(&*self.proposer);
         self.proposer.propose_persisted(command, persisted, done);
     }
 
@@ -104,6 +109,7 @@ impl Log {
 
     /// As [`Self::propose_detached`], but the command waits for the next one, or for [`Self::flush_deferred`].
     pub(crate) fn propose_deferred(&self, command: Command) {
+        self.idle_ticks.release(&*self.proposer);
         self.proposer.propose_deferred(command, Box::new(|_| {}));
     }
 

@@ -8,6 +8,7 @@ pub mod credential;
 mod epoch;
 mod feature_level;
 mod fence;
+mod idle_ticks;
 pub mod log;
 mod reseed;
 pub mod signal;

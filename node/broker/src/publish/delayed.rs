@@ -162,7 +162,7 @@ impl DelayedMessages {
         let (all, rules, policy) = {
             let state = self.node.state();
             // A margin for the difference between the clocks of successive leaders.
-            let until_ms = state.cluster().clock_ms().saturating_sub(TICK_MS);
+            let until_ms = self.node.ticked_clock_ms(&state).saturating_sub(TICK_MS);
             // The policy follows the rules under the state's lock, so it is that of this revision.
             (state.delayed().due(until_ms, DELIVERED_MAX), state.settings().rules().1, self.acl.policy())
         };

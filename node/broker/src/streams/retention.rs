@@ -45,7 +45,7 @@ impl Streams {
     /// Messages that were received before this are too old. The replicated clock lags, so none goes early.
     fn cutoff_ms(&self, stream: &Stream) -> u64 {
         let clock_ms =
-            self.node.state().cluster().clock_ms().saturating_sub(state::limits::CLOCK_STEP_MAX_MS);
+            self.node.ticked_clock_ms(&self.node.state()).saturating_sub(state::limits::CLOCK_STEP_MAX_MS);
         stream.config.max_age_ms.map_or(0, |age_ms| clock_ms.saturating_sub(age_ms))
     }
 

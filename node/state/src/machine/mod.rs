@@ -404,6 +404,14 @@ impl State {
         Outcome::Ok
     }
 
+    /// Whether a tick to `now_ms` may change what clients see, other than through a later command.
+    pub fn needs_tick(&self, now_ms: u64) -> bool {
+        let Self { cluster, routing, .. } = self;
+        routing.retained.has_expired(now_ms)
+            || routing.work_queues.iter().any(|(_, queue)| queue.has_deadlines() || queue.is_due(cluster))
+            || cluster.settings.has_due_work(cluster.clock_ms(), now_ms)
+    }
+
     /// The bounded background work of each step of the clock.
     fn on_tick(&mut self, cx: &mut Context) {
         let Self { cluster, routing, sessions, queues, .. } = self;

@@ -259,6 +259,10 @@ impl Retained {
         }
     }
 
+    pub(crate) fn has_expired(&self, clock_ms: u64) -> bool {
+        self.expiries.first().is_some_and(|(at_ms, _)| *at_ms <= clock_ms)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }

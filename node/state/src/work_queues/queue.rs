@@ -410,10 +410,15 @@ impl WorkQueue {
     }
 
     /// Whether a tick has anything to do.
-    pub(super) fn is_due(&self, cluster: &Cluster) -> bool {
+    pub(crate) fn is_due(&self, cluster: &Cluster) -> bool {
         self.schedule.has_dead_holders(cluster)
             || self.schedule.ended(cluster).next().is_some()
             || self.next_lease(cluster).is_some()
+    }
+
+    /// Whether any job is leased or waits for a retry.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.schedule.len() > 0
     }
 
     /// Ends up to `max` leases that are overdue or whose node is down, and returns how many.

@@ -41,7 +41,7 @@ pub async fn list(
             (page, next)
         }
     };
-    let clock_ms = member.broker.state().cluster().clock_ms();
+    let clock_ms = member.broker.node.ticked_clock_ms(&member.broker.state());
     let in_force = page.into_iter().filter(|(_, ban)| ban.until_ms.is_none_or(|ms| ms > clock_ms));
     let bans = in_force.map(|(banned, ban)| BanInfo {
         kind: banned.kind().to_owned(),

@@ -445,6 +445,13 @@ impl Settings {
         }
     }
 
+    /// Whether a ban or an API key ends between these times, or group members still lack subscriptions.
+    pub(crate) fn has_due_work(&self, from_ms: u64, to_ms: u64) -> bool {
+        self.ends.first().is_some_and(|(until_ms, _)| *until_ms <= to_ms)
+            || self.api_keys.sorted().any(|(_, key)| key.is_over(to_ms) && !key.is_over(from_ms))
+            || self.groups.has_users_behind()
+    }
+
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
     }

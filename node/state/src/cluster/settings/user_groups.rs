@@ -188,6 +188,10 @@ impl UserGroups {
     pub(crate) fn restore_behind(&mut self, behind: BTreeMap<Arc<str>, Box<str>>) {
         self.behind = behind;
     }
+
+    pub(crate) fn has_users_behind(&self) -> bool {
+        !self.behind.is_empty()
+    }
 }
 
 impl Cluster {
