@@ -3,10 +3,11 @@
 //! After a timeout the producer still holds the rows, and the brokers may have written them. When the flow sends them
 //! again, the lane waits for the first attempt instead of producing duplicates.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::{HashMap, HashMapExt as _};
 use futures::future::BoxFuture;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use sql::Row;
@@ -19,7 +20,7 @@ use super::client::Role as _;
 use super::pool::Pool;
 use super::producer::Delivery;
 use super::{BATCH_ROWS_MAX, Kafka, ffi, topics};
-use crate::{Action, Context, Item, Outcome, Report};
+use crate::{Action, Context, Item, Report};
 
 /// How long a topic may take to appear after the request that creates it.
 const CREATION: Duration = Duration::from_secs(2);
@@ -162,22 +163,17 @@ impl Lane {
     /// Reports the finished rows of the batch, and forgets them.
     fn report(&mut self, items: &[Item]) -> Report {
         let mut report = Report::new(items.len());
-        let mut failed: HashMap<&str, Vec<usize>> = HashMap::new();
+        let mut failed: HashMap<String, Vec<usize>> = HashMap::new();
         for (index, item) in items.iter().enumerate() {
-            match self.rows.get(&item.id) {
-                Some(RowState::Delivered) => report.deliver(index..index + 1),
-                Some(RowState::Rejected(why)) => report.reject(index, why),
-                Some(RowState::Failed(why)) => failed.entry(why).or_default().push(index),
-                Some(RowState::InFlight { .. } | RowState::Suspect) | None => {}
+            match self.rows.remove_entry(&item.id) {
+                Some((_, RowState::Delivered)) => report.deliver(index..index + 1),
+                Some((_, RowState::Rejected(why))) => report.reject(index, why),
+                Some((_, RowState::Failed(why))) => failed.entry(why).or_default().push(index),
+                unfinished => self.rows.extend(unfinished),
             }
         }
         for (why, rows) in failed {
-            report.fail(rows, &self.kafka.endpoint.locate(why));
-        }
-        for (item, outcome) in items.iter().zip(&report.outcomes) {
-            if *outcome != Outcome::Pending {
-                self.rows.remove(&item.id);
-            }
+            report.fail(rows, &self.kafka.endpoint.locate(&why));
         }
         if self.rows.values().filter(|row| !row.is_in_flight()).count() > ORPHANS_MAX {
             self.rows.retain(|_, row| row.is_in_flight());
