@@ -13,7 +13,7 @@ const TOLD_MAX: usize = 400;
 
 /// Phrases of errors that a point's content causes. Cardinality and column limits have the same statuses, but an
 /// operator can raise them.
-const INVALID: [&str; 10] = [
+const INVALID: [&str; 14] = [
     "field type conflict",
     "invalid column type",
     "schema conflict",
@@ -24,6 +24,11 @@ const INVALID: [&str; 10] = [
     "invalid tag key",
     "invalid unicode",
     "is too long",
+    // QuestDB
+    "cast error from protocol type",
+    "Could not parse entire line",
+    "invalid column name",
+    "INVALID_TABLE_NAME",
 ];
 /// InfluxDB 1 and 2 start an error like this only if retention is the sole cause.
 const EXPIRED: [&str; 2] = ["partial write: points beyond retention policy", "partial write: dropped "];

@@ -140,6 +140,11 @@ async fn only_errors_about_content_reject_a_row() {
         (422, v2("partial write: shard 3 is pending deletion dropped=1"), "failed"),
         (400, v3("invalid column type for column 't'"), "rejected"),
         (400, v3("Update to schema would exceed number of columns per table limit"), "failed"),
+        (
+            400,
+            json!({"message": "error in line 1: table: t, column: v; cast error from protocol type: STRING"}),
+            "rejected",
+        ),
         (413, json!({}), "rejected"),
         (200, json!({}), "failed"),
         (500, json!({"error": "timeout"}), "failed"),
