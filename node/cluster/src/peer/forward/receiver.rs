@@ -27,6 +27,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// A batch yields after this long, because heartbeats and leases share its runtime. It reads the clock once per so many frames.
 const TURN_TIME: Duration = Duration::from_millis(10);
 const FRAMES_PER_CHECK: u64 = 16;
+/// A lane also yields between batches, after this much work: while more are buffered, reading the next one does not.
+const BETWEEN_BATCHES: Duration = Duration::from_millis(1);
 
 /// The state of the lanes from other nodes.
 #[derive(Default)]
@@ -303,6 +305,7 @@ enum Stop {
 impl LaneRun {
     async fn run(mut self, mut requests: Streaming<LaneRequest>) {
         let mut shutdown = self.service.shutdown.clone();
+        let mut busy = Duration::ZERO;
         let stop = loop {
             let request = tokio::select! {
                 biased;
@@ -315,6 +318,7 @@ impl LaneRun {
                 Ok(Some(_)) => break Stop::Malformed,
                 Ok(None) | Err(_) => break Stop::Over,
             };
+            let began = env::now();
             let taken = match self.gather(&batch) {
                 Ok(None) => continue,
                 Ok(Some(frames)) => self.take(batch.first_seq, &frames).await,
@@ -323,6 +327,11 @@ impl LaneRun {
             self.hand_over();
             if let Err(stop) = taken {
                 break stop;
+            }
+            busy += env::now().saturating_duration_since(began);
+            if busy >= BETWEEN_BATCHES {
+                busy = Duration::ZERO;
+                tokio::task::yield_now().await;
             }
         };
         match stop {

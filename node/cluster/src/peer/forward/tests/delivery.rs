@@ -139,3 +139,21 @@ async fn a_silent_connection_is_replaced() {
     dones.count(99).await;
     assert!(cluster.node(B).sink.numbers(A, 0).iter().copied().eq(0..100));
 }
+
+#[tokio::test]
+async fn a_stream_of_expensive_batches_lets_other_tasks_run() {
+    const FRAMES: usize = 40;
+    let cluster = Cluster::start(2, ForwardConfig { batch_bytes: 32, ..ForwardConfig::default() }).await;
+    let sink = cluster.node(B).sink.clone();
+    *sink.cost.lock() = Duration::from_millis(2);
+    (0..FRAMES).for_each(|number| cluster.node(A).send(B, 0, number as u64, QoS::AtMostOnce, None).unwrap());
+    let bystander = tokio::spawn(async move {
+        let mut seen = 0;
+        while seen < FRAMES {
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut seen, sink.got.lock().len());
+            assert!(seen - before <= 4, "it waited for {} deliveries", seen - before);
+        }
+    });
+    soon(bystander).await.unwrap();
+}

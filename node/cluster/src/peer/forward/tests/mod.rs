@@ -33,11 +33,13 @@ struct Got {
 struct Recorder {
     got: Mutex<Vec<Got>>,
     flushed: watch::Sender<usize>,
+    /// How long a delivery blocks.
+    cost: Mutex<Duration>,
 }
 
 impl Default for Recorder {
     fn default() -> Self {
-        Self { got: Mutex::default(), flushed: watch::channel(0).0 }
+        Self { got: Mutex::default(), cost: Mutex::default(), flushed: watch::channel(0).0 }
     }
 }
 
@@ -49,6 +51,7 @@ impl Sink for Recorder {
         publication: &Publication<'_>,
         share: Option<ToGroup<'_>>,
     ) -> Option<Delivering> {
+        std::thread::sleep(*self.cost.lock());
         self.got.lock().push(Got {
             from,
             lane,
