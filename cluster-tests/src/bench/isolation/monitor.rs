@@ -49,7 +49,8 @@ impl Sample {
 
 #[derive(Default)]
 pub struct Samples {
-    /// The sample with the most anonymous memory.
+    /// The first sample within 2 % of the most anonymous memory. A later one may follow the release of that memory,
+    /// and precede the purge of its pages.
     pub peak: Sample,
     pub last: Sample,
     pub has_lost_lease: bool,
@@ -61,7 +62,7 @@ pub fn watch(pid: u32, api: SocketAddr) -> Worker<Samples> {
         let mut samples = Samples::default();
         while !stop.is_requested() {
             if let Some(sample) = Sample::take(pid, api) {
-                if sample.anonymous_bytes >= samples.peak.anonymous_bytes {
+                if sample.anonymous_bytes > samples.peak.anonymous_bytes + samples.peak.anonymous_bytes / 50 {
                     samples.peak = sample.clone();
                 }
                 samples.has_lost_lease |= sample.metric("rookery_lease_valid") == Some(0);
