@@ -14,7 +14,8 @@ use crate::servers::{Kafka, program, tools_dir};
 const BROKERS: usize = 3;
 const PARTITIONS: usize = 48;
 const TOPIC: &str = "rows";
-const ROWS: usize = 200_000;
+/// Enough that connecting does not decide the ratio.
+const ROWS: usize = 600_000;
 const ROUNDS: usize = 3;
 const MIN_RATIO: f64 = 0.8;
 
