@@ -120,7 +120,10 @@ impl Broker {
     /// Before a planned stop: waits for the publishes and releases that closed connections have left waiting for a turn.
     pub async fn finish_paced(&self) {
         let deadline = env::now() + PACED_TIMEOUT;
-        while !(self.pacer.is_drained() && self.publisher.direct_pacer.is_drained()) {
+        while !(self.pacer.is_drained()
+            && self.publisher.cheap_pacer.is_drained()
+            && self.publisher.direct_pacer.is_drained())
+        {
             if env::now() >= deadline || !self.node.may_acknowledge() {
                 tracing::warn!(
                     "stopping with requests still queued; unacknowledged publishes among them are dropped"

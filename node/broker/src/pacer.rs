@@ -4,7 +4,7 @@
 //! commands with a large fan-out. An expensive command therefore needs a permit. Without one it waits in a fair
 //! queue of owners. Cheap commands need none and overtake it, unless there are so many that the queue grows.
 //!
-//! The forward streams are FIFO too, and have a pacer of their own.
+//! The forward streams are FIFO too, and have a pacer of their own. So do cheap publishes once they need permits.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -32,6 +32,16 @@ const FAN_OUT_TRIVIAL: usize = 4;
 const BYTES_EXEMPT: usize = 16 << 10;
 /// The fill level of that queue from which every message needs one. Overload protection starts at a quarter.
 const CONGESTION_EXEMPT: f64 = 1.0 / 16.0;
+/// Costs are estimates, so the window is also bounded by the measured time that its commands will take in `apply`. From
+/// half of this, none is exempt.
+pub(crate) const APPLY_MS_MAX: u32 = 60;
+/// The permits that may be outstanding regardless, or commands without permits could starve all others.
+pub(crate) const PERMITS_MIN: usize = 128;
+/// See [`Cost::is_cheap`].
+const CHEAP_BYTES: usize = 2 << 10;
+/// The cheap publishes of a connection that share a turn. With one per turn, a steady publisher would fall ever further
+/// behind among thousands of owners.
+pub(crate) const PUBLISHES_PER_TURN: u8 = 128;
 /// The bytes that may always be in flight. More may follow until the link to the log is saturated.
 pub(crate) const BYTES_MIN: usize = 256 << 10;
 /// What a command costs besides its message, in bytes.
@@ -79,6 +89,11 @@ impl Cost {
         Self { fan_out: self.fan_out + Self::of_fan_out(bytes / FORWARD_BYTES_PER_DELIVERY).fan_out, ..self }
     }
 
+    /// Whether it needs a permit only because the log is busy.
+    pub(crate) fn is_cheap(self) -> bool {
+        self.fan_out <= FILTER_FAN_OUT && self.bytes < CHEAP_BYTES
+    }
+
     #[inline]
     pub(crate) fn is_exempt(self) -> bool {
         self.fan_out == 0 && self.bytes == 0
@@ -111,6 +126,7 @@ impl Waiter {
 #[derive(Default)]
 struct Window {
     in_flight: Cost,
+    permits: usize,
     /// The fan-out that is applied here, but perhaps not on the other nodes.
     unconfirmed: usize,
     is_confirming: bool,
@@ -189,6 +205,11 @@ impl Pacer {
         Arc::new(Self { node: node.clone(), index: index.clone(), path, window: Mutex::default() })
     }
 
+    /// A pacer for the same path, with a window and a queue of its own.
+    pub(crate) fn sibling(&self) -> Arc<Self> {
+        Self::new(&self.node, &self.index, self.path)
+    }
+
     /// The cost of a logged publish of this size.
     #[inline]
     pub(crate) fn cost_of_publish(&self, fan_out: usize, bytes: usize) -> Cost {
@@ -197,10 +218,13 @@ impl Pacer {
 
     #[inline]
     fn cost(&self, fan_out: usize, bytes: usize) -> Cost {
-        let fill = self.node.log.congestion() / CONGESTION_EXEMPT;
-        let is_small = bytes < BYTES_EXEMPT && fill < 1.0;
+        let load = self.node.log.load();
+        let fill = load.fill / CONGESTION_EXEMPT;
+        let is_slow = load.apply_ms >= APPLY_MS_MAX / 2;
+        let is_small = bytes < BYTES_EXEMPT && fill < 1.0 && !is_slow;
         // Commands like this one would take as long as a full window, if the queue held nothing else.
-        let adds_up = fan_out >= FAN_OUT_TRIVIAL && fan_out as f64 * fill >= FAN_OUT_TRIVIAL as f64 / 2.0;
+        let adds_up =
+            fan_out >= FAN_OUT_TRIVIAL && (is_slow || fan_out as f64 * fill >= FAN_OUT_TRIVIAL as f64 / 2.0);
         Cost {
             fan_out: if fan_out >= FAN_OUT_EXEMPT || adds_up { fan_out } else { 0 },
             bytes: if is_small { 0 } else { bytes + COMMAND_BYTES },
@@ -392,7 +416,14 @@ impl Pacer {
         let Cost { fan_out, bytes } = window.in_flight;
         // The end of the epoch would discard what still waits.
         let has_bytes = bytes < BYTES_MIN || self.node.is_stopping() || !self.node.log.is_saturated();
-        fan_out - window.written_off < FAN_OUT_MAX && window.unconfirmed < UNCONFIRMED_MAX && has_bytes
+        let has_time = self.path == Path::Direct
+            || window.permits < PERMITS_MIN
+            || self.node.is_stopping()
+            || self.node.log.load().apply_ms < APPLY_MS_MAX;
+        fan_out - window.written_off < FAN_OUT_MAX
+            && window.unconfirmed < UNCONFIRMED_MAX
+            && has_bytes
+            && has_time
     }
 
     /// Whether the end of this epoch would discard nothing. It follows what is in flight to the log, but not forwards.
@@ -410,6 +441,7 @@ impl Pacer {
     fn grant(self: &Arc<Self>, window: &mut Window, cost: Cost) -> Permit {
         window.in_flight.fan_out += cost.fan_out;
         window.in_flight.bytes += cost.bytes;
+        window.permits += 1;
         Permit(Some((self.clone(), cost)))
     }
 
@@ -417,6 +449,7 @@ impl Pacer {
         let mut window = self.window.lock();
         window.in_flight.fan_out -= cost.fan_out;
         window.in_flight.bytes -= cost.bytes;
+        window.permits -= 1;
         window.written_off = window.written_off.min(window.in_flight.fan_out);
         window.stuck_since = None;
         if self.path == Path::Log && self.node.log.has_prompt_barriers() {

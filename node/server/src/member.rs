@@ -155,9 +155,9 @@ impl Member {
         env::spawn(system_memory.report(stopped.clone()));
         let purged = log.purged().map_err(StartError::Runtime)?;
         let complete = proposer.observer();
-        let observer: raft::Observer = Box::new(move |at, seq, outcomes| {
+        let observer: raft::Observer = Box::new(move |at, seq, outcomes, took| {
             // Write what the outcomes of a pack add to outboxes in one batch.
-            session::batch_writes(|| complete(at, seq, outcomes));
+            session::batch_writes(|| complete(at, seq, outcomes, took));
         });
         let machine =
             Machine::open(Arc::new(Applier(broker.clone())), parts.snapshots, purged, Some(observer))

@@ -152,7 +152,7 @@ impl Watched {
             memory: if limit_bytes == 0 { 0.0 } else { used as f64 / limit_bytes as f64 },
             loop_lag_ms: loops.as_secs_f64() * 1_000.0,
             consensus_lag_ms: consensus.as_secs_f64() * 1_000.0,
-            proposals: self.member.raft.proposer().congestion(),
+            proposals: self.member.raft.proposer().load().fill,
             forwards: self.member.forwarder.congestion(),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::peer::lease::Lease;
-use cluster::raft::{Abandoned, Applied, Done, Persisted, Propose, StillNeeded};
+use cluster::raft::{Abandoned, Applied, Done, Load, Persisted, Propose, StillNeeded};
 use state::{ApiCredential, Cluster, Command, LogIndex, Outcome, Unchanged};
 use tokio::sync::oneshot;
 
@@ -75,9 +75,8 @@ impl Log {
         self.proposer.is_congested()
     }
 
-    /// See [`Propose::congestion`].
-    pub(crate) fn congestion(&self) -> f64 {
-        self.proposer.congestion()
+    pub(crate) fn load(&self) -> Load {
+        self.proposer.load()
     }
 
     /// Whether bulk publishers should pause.

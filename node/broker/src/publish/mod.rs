@@ -41,7 +41,7 @@ use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::pacer::{Pacer, Permit};
+use crate::pacer::{PUBLISHES_PER_TURN, Pacer, Permit};
 use crate::quotas::QuotaEnforcer;
 use crate::shared::SharedSubscriptions;
 
@@ -124,8 +124,10 @@ enum Turn {
     /// Its event loop has just read the publish.
     Fresh,
     Awaited,
-    /// Its next publish gets a permit ahead of other connections.
-    Granted,
+    /// Its next publish gets a permit ahead of other connections, if it is the first of the turn or cheap.
+    Granted {
+        sent: u8,
+    },
     /// It has ended, and has a permit for the size of all its publishes.
     Last,
 }
@@ -152,6 +154,7 @@ pub struct Publisher {
     admission: Arc<StateAdmission>,
     quotas: Arc<QuotaEnforcer>,
     pacer: Arc<Pacer>,
+    pub(crate) cheap_pacer: Arc<Pacer>,
     pub(crate) direct_pacer: Arc<Pacer>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
@@ -187,6 +190,7 @@ impl Publisher {
             admission: admission.clone(),
             quotas: quotas.clone(),
             pacer: pacer.clone(),
+            cheap_pacer: pacer.sibling(),
             direct_pacer,
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
@@ -438,8 +442,10 @@ impl Publisher {
             return Some(Permit::EXEMPT);
         }
         let (this, conn) = (self.clone(), request.conn.clone());
-        let resume = move || this.resume_held(&conn, Turn::Granted);
-        let permit = pacer.permit(request.conn, cost, turn == Turn::Granted, resume);
+        let resume = move || this.resume_held(&conn, Turn::Granted { sent: 0 });
+        let has_turn = matches!(turn, Turn::Granted { sent } if sent == 0 || cost.is_cheap());
+        let pacer = if cost.is_cheap() { &self.cheap_pacer } else { pacer };
+        let permit = pacer.permit(request.conn, cost, has_turn, resume);
         if permit.is_none() {
             order.get_or_insert_default().await_turn();
         }
@@ -487,8 +493,12 @@ impl Publisher {
                 if order.as_deref().is_none_or(|order| order.admits_held(plan.path))
                     && let Some(permit) = self.permit(&request, order, &plan, turn)
                 {
-                    if turn == Turn::Granted {
-                        turn = Turn::Awaited;
+                    if let Turn::Granted { sent } = turn {
+                        turn = if sent + 1 < PUBLISHES_PER_TURN {
+                            Turn::Granted { sent: sent + 1 }
+                        } else {
+                            Turn::Awaited
+                        };
                     }
                     self.send(&request, order, &plan, permit);
                     continue;

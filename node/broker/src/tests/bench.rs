@@ -14,7 +14,7 @@ use cluster::peer::forward::{ForwardConfig, Forwarder};
 use cluster::peer::lease::Lease;
 use cluster::peer::testing::{Network, Proxy};
 use cluster::peer::{Dial, PeerChannel};
-use cluster::raft::{Abandoned, Applied, Done, Propose, Replica};
+use cluster::raft::{Abandoned, Applied, Done, Load, Propose, Replica};
 use parking_lot::Mutex;
 use session::testing::{MemoryTransport, encoded, packets};
 use session::{Conn, Context, Flow, Inbound, Limits, batch_writes};
@@ -42,6 +42,7 @@ struct Hand(Mutex<Commands>, AtomicBool, AtomicBool);
 
 #[derive(Default)]
 struct Commands {
+    ms_each: u32,
     feature_level: u32,
     /// Epoch and next sequence.
     open: Option<(Epoch, u64)>,
@@ -71,8 +72,10 @@ impl Propose for Hand {
         self.1.load(Ordering::Relaxed)
     }
 
-    fn congestion(&self) -> f64 {
-        self.0.lock().waiting.len() as f64 / QUEUE_COMMANDS as f64
+    fn load(&self) -> Load {
+        let commands = self.0.lock();
+        let waiting = commands.waiting.len();
+        Load { fill: waiting as f64 / QUEUE_COMMANDS as f64, apply_ms: waiting as u32 * commands.ms_each }
     }
 
     fn is_saturated(&self) -> bool {
@@ -308,6 +311,11 @@ impl Bench {
     /// From now on the node's log is saturated.
     pub fn saturate(&self, id: NodeId) {
         self.node(id).hand.2.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets what the node has measured for one command in `apply`.
+    pub fn set_apply_ms(&self, id: NodeId, ms: u32) {
+        self.node(id).hand.0.lock().ms_each = ms;
     }
 
     /// Commits all that the node has proposed, as one entry. Returns the index of the last entry of the log.

@@ -7,7 +7,7 @@ use state::limits::FAN_OUT_MAX;
 
 use super::bench::QUEUE_COMMANDS;
 use super::*;
-use crate::pacer::{BYTES_MIN, UNCONFIRMED_MAX};
+use crate::pacer::{APPLY_MS_MAX, BYTES_MIN, PERMITS_MIN, PUBLISHES_PER_TURN, UNCONFIRMED_MAX};
 use crate::subscribe::crowds::CrowdReporter;
 
 /// Subscribes to filters of distinct shapes of 16 levels. Returns how many subscriptions the client has afterwards.
@@ -494,4 +494,24 @@ async fn large_forwards_cannot_fill_the_queue_for_a_peer() {
     for camera in &mut cameras {
         assert_eq!(camera.wait(1).await, ["PUBACK 1 00"]);
     }
+}
+
+#[tokio::test]
+async fn commands_that_look_cheap_are_paced_by_their_measured_time() {
+    let mut bench = Bench::without_network(1).await;
+    let _crowd = crowd(&mut bench).await;
+    let (mut greedy, mut modest) = (bench.client(A, "greedy", 0).await, bench.client(A, "modest", 0).await);
+    bench.set_apply_ms(A, APPLY_MS_MAX);
+    (0..2 * CROWD_WINDOW).for_each(|_| publish_as_operator(&bench, "all", "wide"));
+    modest.retain("t", "overtakes", Q1);
+    assert_eq!(waiting_payloads(&bench).pop().as_deref(), Some("overtakes"));
+
+    (0..900).for_each(|_| _ = greedy.retain("t", "greedy", Q1));
+    assert_eq!(waiting_payloads(&bench).len(), CROWD_WINDOW + PERMITS_MIN);
+    (0..20).for_each(|_| _ = modest.retain("t", "modest", Q1));
+    bench.settle().await;
+    assert_eq!((greedy.take().len(), modest.take().len()), (900, 21));
+    let log: Vec<_> = bench.commands().filter_map(Command::published).collect();
+    let last = log.iter().rposition(|message| *message.payload == *b"modest").expect("published");
+    assert!(last < PERMITS_MIN + 3 * usize::from(PUBLISHES_PER_TURN), "{last}");
 }

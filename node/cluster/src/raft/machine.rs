@@ -22,9 +22,9 @@ use super::types::{Packed, SnapshotData, TypeConfig};
 use super::{RaftLog, Replica, SnapshotView};
 use crate::store::OpenError;
 
-/// Called after each pack was applied, with its position, its sequence number and its outcomes (`None`: it changed
-/// nothing, see [`Replica::apply`]).
-pub type Observer = Box<dyn Fn(At, u64, Option<Vec<Outcome>>) + Send + Sync>;
+/// Called after each pack was applied, with its position, its sequence number, its outcomes (`None`: it changed
+/// nothing, see [`Replica::apply`]) and the time that it took.
+pub type Observer = Box<dyn Fn(At, u64, Option<Vec<Outcome>>, Duration) + Send + Sync>;
 
 /// Commands applied before the task yields to others.
 const TURN_COMMANDS: usize = 1024;
@@ -123,6 +123,7 @@ impl Machine {
             let why = format!("cannot apply the committed entry {log_id}: {error}");
             io::Error::new(io::ErrorKind::InvalidData, why)
         };
+        let began = env::now();
         let pack = Pack::decode(&packed.0).map_err(unknown)?;
         let at = At { index: log_id.index, origin: pack.origin, epoch: pack.epoch };
         let (seq, commands) = (pack.seq, pack.commands.len());
@@ -136,7 +137,7 @@ impl Machine {
         let outcomes = outcomes.map_err(unknown)?;
         self.note_applied(log_id);
         if let Some(observer) = &self.observer {
-            observer(at, seq, outcomes);
+            observer(at, seq, outcomes, env::now().saturating_duration_since(began));
         }
         Ok(commands)
     }

@@ -2,6 +2,7 @@
 
 mod answers;
 mod append_pipeline;
+mod apply_time;
 mod candidacy;
 mod catch_up;
 mod change;

@@ -13,6 +13,7 @@ use state::{Command, Epoch, NodeId, Pack};
 use util::durations::Durations;
 use util::env::Instant;
 
+use super::apply_time::ApplyTime;
 use super::window::{Flight, MIN_SLOTS, Window};
 use super::{Done, Persisted, StillNeeded};
 
@@ -85,6 +86,7 @@ pub struct ProposalQueue {
     last_progress: Option<Instant>,
     /// Time from making a pack to applying it.
     commits: Durations,
+    pub apply_time: ApplyTime,
 }
 
 /// Commands that will be one pack.
@@ -140,6 +142,7 @@ impl ProposalQueue {
             last_sealed: None,
             last_progress: None,
             commits: Durations::default(),
+            apply_time: ApplyTime::default(),
         }
     }
 

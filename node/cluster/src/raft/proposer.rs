@@ -29,7 +29,7 @@ use super::scope::scoped;
 use super::types::{Packed, TypeConfig};
 use super::window::MAX_PACKS;
 use super::wire::{GROUP, WIRE_VERSION};
-use super::{Abandoned, Applied, Consensus, Done, Observer, Persisted, Propose, StillNeeded, network};
+use super::{Abandoned, Applied, Consensus, Done, Load, Observer, Persisted, Propose, StillNeeded, network};
 use crate::peer::Channels;
 
 /// Pause after a stream to the leader ended or could not be opened.
@@ -118,9 +118,9 @@ impl Proposer {
     /// The observer for the state machine. This node's commands complete in it, before the state is flushed.
     pub fn observer(&self) -> Observer {
         let proposer = self.clone();
-        Box::new(move |at, seq, outcomes| {
+        Box::new(move |at, seq, outcomes, took| {
             if at.origin == proposer.0.me {
-                proposer.applied(at, seq, outcomes);
+                proposer.applied(at, seq, outcomes, took);
             }
         })
     }
@@ -211,7 +211,7 @@ impl Proposer {
         }
     }
 
-    fn applied(&self, at: At, seq: u64, outcomes: Option<Vec<Outcome>>) {
+    fn applied(&self, at: At, seq: u64, outcomes: Option<Vec<Outcome>>, took: Duration) {
         let Some(outcomes) = outcomes else {
             let resend = self.0.queue.lock().refused(at.epoch, seq);
             if resend == Resend::Now {
@@ -221,6 +221,7 @@ impl Proposer {
         };
         let (waiters, wake) = {
             let mut queue = self.0.queue.lock();
+            queue.apply_time.observe(outcomes.len(), took);
             let waiters = queue.applied(at.epoch, seq, env::now());
             (waiters, queue.has_more())
         };
@@ -307,8 +308,9 @@ impl Propose for Proposer {
         self.0.queue.lock().is_congested()
     }
 
-    fn congestion(&self) -> f64 {
-        self.0.queue.lock().congestion()
+    fn load(&self) -> Load {
+        let queue = self.0.queue.lock();
+        Load { fill: queue.congestion(), apply_ms: queue.apply_time.estimate_ms(queue.commands()) }
     }
 
     fn is_saturated(&self) -> bool {

@@ -166,9 +166,17 @@ pub trait Propose: Send + Sync + 'static {
     /// The proposal queue is full: publishes should be refused or slowed down.
     fn is_congested(&self) -> bool;
 
-    /// The fill level of the proposal queue. From 1 on, everything that can be refused is refused.
-    fn congestion(&self) -> f64;
+    fn load(&self) -> Load;
 
     /// The link to the log is busy. Bulk publishers should pause, or other commands queue behind theirs.
     fn is_saturated(&self) -> bool;
+}
+
+/// What a node has proposed and not yet applied.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    /// The fill level of the proposal queue. From 1 on, everything that can be refused is refused.
+    pub fill: f64,
+    /// How long `apply` will take for it, judging by the recent commands.
+    pub apply_ms: u32,
 }

@@ -321,7 +321,7 @@ async fn the_observer_gets_each_packs_outcomes_and_the_replica_is_flushed() {
     let seen = Seen::default();
     let observer: Observer = {
         let seen = seen.clone();
-        Box::new(move |at, seq, outcomes| seen.lock().push((at, seq, outcomes.map(|o| o.len()))))
+        Box::new(move |at, seq, outcomes, _| seen.lock().push((at, seq, outcomes.map(|o| o.len()))))
     };
     let replica = Arc::new(Recorder::default());
     let snapshots = Snapshots::in_memory(&MemoryDisk::default());
