@@ -91,7 +91,7 @@ pub struct BacklogStats {
 
 pub struct Backlogs {
     node: Arc<LocalNode>,
-    pacer: Arc<Pacer>,
+    pub(crate) pacer: Arc<Pacer>,
     store: Arc<MessageStore>,
     pub repair: Repair,
     heads: heads::HeadCache,

@@ -13,6 +13,7 @@ use std::time::Duration;
 use accounting::{Category, Class, Lane, MemoryAccount, Reservation};
 use mqtt::{Message, Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
+use state::limits::UNDER_PRESSURE;
 use state::{
     Address, Body, Command, DropReason, End, Filled, Holes, Outcome, Place, ReadSpan, Record, Seek, Size,
     Start, StreamCommand, StreamPage, reader_topic,
@@ -29,6 +30,7 @@ use super::{Streams, declared};
 use crate::backlog::properties::stream_properties;
 use crate::backlog::reads::RECORD_OVERHEAD_BYTES;
 use crate::deliver::fanout::ids;
+use crate::pacer::Permit;
 
 /// What is read at a time for a client that gets its messages from this task.
 const PAGE: Size = Size { messages: 2048, bytes: 256 << 10 };
@@ -534,6 +536,18 @@ impl Replay {
         let Some((client, incarnation)) = self.reader.conn.claim() else { return false };
         let (client, filter) = (client.clone(), self.reader.whole.clone());
         let to = Place { feed: self.scanner.feed, offset, seek: self.bounded.span.map(Seek::Done) };
+        let _permit = match entries.len() {
+            0 => Permit::EXEMPT,
+            count => {
+                Box::pin(self.streams.backlogs.pacer.permit_page(self.reader.owner.clone(), count, 0)).await
+            }
+        };
+        // Memory may have become short while the page waited. It is read again, smaller.
+        if entries.len() as u64 > UNDER_PRESSURE.messages
+            && self.streams.node.state().cluster().pressure().memory
+        {
+            return false;
+        }
         let read = StreamPage { client, incarnation, filter, from: self.committed, to, entries };
         let applied = self.streams.node.log.propose_and_wait(Command::Stream(command(Box::new(read))));
         let is_committed = applied.await.is_ok_and(|applied| applied.outcome == Outcome::Ok);

@@ -203,3 +203,26 @@ async fn a_prefetched_page_follows_the_suback_with_the_latest_options() {
     rig.quiesce().await;
     assert_eq!([subacks, reader.take()].concat()[2..], ["PUBLISH t/a 0 q0 id 0"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_pages_of_persistent_readers_are_paced() {
+    const READERS: usize = 300;
+    let mut rig = Rig::start().await;
+    let mut readers = Vec::new();
+    for n in 0..READERS {
+        let connect =
+            Connect { client_id: &n.to_string(), session_expiry_s: KEPT, ..Connect::new(Version::V5) };
+        readers.push(rig.reader(&connect, "$stream/log", Q1).await);
+    }
+    rig.bench.set_apply_ms(A, 10);
+    rig.publisher.publish("t/a", "0", Q1);
+    let index = rig.bench.commit(A);
+    rig.bench.apply(A, index);
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let waiting = rig.bench.waiting(A).len();
+    assert!((1..READERS / 2).contains(&waiting), "{waiting}");
+    for _ in 0..READERS {
+        rig.quiesce().await;
+    }
+    assert!(readers.iter_mut().all(|reader| reader.take().len() == 1));
+}
