@@ -71,8 +71,9 @@ impl LeaderDuties {
                 }
                 // More may be due now.
                 () = ended(&mut tick) => if members_if_leader().is_none() { continue },
-                () = ended(&mut sweep) => {}
-                () = ended(&mut delivery) => {}
+                // Backpressure: wills and delayed messages can outrun the message store.
+                () = ended(&mut sweep) => if self.node.is_congested() { continue },
+                () = ended(&mut delivery) => if self.node.is_congested() { continue },
             }
             // Wills and delayed messages may go to queues.
             if self.node.state().has_sinks() {

@@ -320,6 +320,12 @@ const BYTES_PER_DELIVERY: usize = 4 << 10;
 pub const fn weighted_fan_out(fan_out: usize, bytes: usize) -> usize {
     fan_out * (1 + bytes / BYTES_PER_DELIVERY)
 }
+/// As [`weighted_fan_out`], for a will or a delayed message. Its command is small, but may write it to the message store.
+pub const fn deferred_fan_out(replicated: usize, clean: usize, bytes: usize) -> usize {
+    const STORED_BYTES_PER_DELIVERY: usize = 256;
+    weighted_fan_out(replicated + clean, bytes)
+        + if replicated > 0 { bytes / STORED_BYTES_PER_DELIVERY } else { 0 }
+}
 /// Moving so many entries into or within a queue takes about as long as a delivery.
 pub const ENTRIES_PER_DELIVERY: usize = 4;
 /// A search of so many steps in the topic index takes about as long as a delivery.

@@ -7,7 +7,7 @@ use auth::{Ask, Effect, Membership, Subject};
 use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::Conn;
-use state::limits::{DelayPolicy, FAN_OUT_MAX, weighted_fan_out};
+use state::limits::{DelayPolicy, FAN_OUT_MAX, deferred_fan_out};
 use state::{Command, Delayed, DelayedChange, DelayedId, Incarnation, OwnRule, Sender};
 use tokio::sync::oneshot;
 
@@ -178,7 +178,7 @@ impl DelayedMessages {
             let topic = &*delayed.message.topic;
             let replicated = self.node.state().routing().fan_out(topic);
             fan_out +=
-                weighted_fan_out(replicated + self.index.read().fan_out(topic), delayed.message.size_bytes());
+                deferred_fan_out(replicated, self.index.read().fan_out(topic), delayed.message.size_bytes());
             match self.revocation_reason(&delayed, &policy) {
                 None => due.push(id),
                 Some(reason) => {

@@ -515,3 +515,26 @@ async fn commands_that_look_cheap_are_paced_by_their_measured_time() {
     let last = log.iter().rposition(|message| *message.payload == *b"modest").expect("published");
     assert!(last < PERMITS_MIN + 3 * usize::from(PUBLISHES_PER_TURN), "{last}");
 }
+
+#[tokio::test]
+async fn large_wills_reach_the_store_a_few_megabytes_at_a_time() {
+    let mut bench = Bench::without_network(1).await;
+    bench.subscriber(A, "offline", KEPT, "wills", Q1).await.lose();
+    let (payload, mut clients) = (vec![0; 60_000], Vec::new());
+    for n in 0..100 {
+        let will = mqtt::Will {
+            topic: "wills",
+            payload: &payload,
+            qos: Q1,
+            retain: false,
+            delay_s: 0,
+            expiry_s: None,
+            properties: Default::default(),
+        };
+        let connect = Connect { client_id: &n.to_string(), will: Some(will), ..Connect::new(Version::V5) };
+        clients.push(bench.connected(A, &connect).await);
+    }
+    clients.iter_mut().for_each(Client::lose);
+    let bytes = bench.waiting(A).len() * payload.len();
+    assert!((1..3 << 20).contains(&bytes), "{bytes}");
+}

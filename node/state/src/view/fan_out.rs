@@ -3,7 +3,7 @@
 
 use super::routing::RoutingView;
 use crate::Claim;
-use crate::limits::{ENTRIES_PER_DELIVERY, GROUP_FAN_OUT, weighted_fan_out};
+use crate::limits::{ENTRIES_PER_DELIVERY, GROUP_FAN_OUT, deferred_fan_out};
 use crate::routing::shared::group::Group;
 use crate::sessions::Claimed;
 use crate::sessions::logins::user_of;
@@ -39,7 +39,7 @@ impl RoutingView<'_> {
     fn claim_fan_out(self, claimed: &Claimed, clean_fan_out: &dyn Fn(&str) -> usize) -> usize {
         let of_will = claimed.will().map_or(0, |will| {
             let topic = &*will.message.topic;
-            weighted_fan_out(self.fan_out(topic) + clean_fan_out(topic), will.message.size_bytes())
+            deferred_fan_out(self.fan_out(topic), clean_fan_out(topic), will.message.size_bytes())
         });
         claimed.session().map_or(0, |session| session.subs.len() + self.requeue_fan_out(session)) + of_will
     }
