@@ -194,9 +194,12 @@ impl LocalNode {
         self.log.is_congested() || self.messages.is_congested()
     }
 
-    /// Whether one of them is so far behind that publishes should be refused.
-    pub(crate) fn is_overrun(&self) -> bool {
-        self.log.is_congested() || self.messages.is_overrun()
+    /// Whether one of them is so far behind that a publish of this size should be refused. Small ones are not what
+    /// overruns a working store, and backpressure suffices for them.
+    pub(crate) fn is_overrun(&self, bytes: usize) -> bool {
+        const SMALL_BYTES: usize = 4 << 10;
+        self.log.is_congested()
+            || (self.messages.is_overrun() && (bytes > SMALL_BYTES || self.messages.fault().is_some()))
     }
 
     /// Whether clients are refused what would have to be written to disk.

@@ -53,7 +53,8 @@ impl Publisher {
         let closes_if_refused =
             request.is_some_and(|request| request.ticket.is_some() && request.conn.version() != Version::V5);
         let is_congested = self.node.is_congested();
-        let is_log_full = is_congested && !closes_if_refused && self.node.is_overrun();
+        let is_log_full =
+            is_congested && !closes_if_refused && self.node.is_overrun(publication.size_bytes());
         if self.node.refuses_writes() {
             return Err(RefusalCause::DiskShort.into());
         }

@@ -115,8 +115,12 @@ async fn a_slow_message_store_slows_publishers_down_before_it_refuses_them() {
         bench.settle().await;
         assert_eq!(publisher.take(), [format!("PUBACK {id} 00")]);
     }
-    publisher.publish("t", "x", Q1);
+    publisher.publish("t", &large, Q1);
     assert_eq!(publisher.take(), ["PUBACK 35 97"]);
+    let mut sensor = bench.client(A, "sensor", 0).await;
+    sensor.publish("t", "21.5", Q1);
+    bench.settle().await;
+    assert_eq!(sensor.take(), ["PUBACK 1 00"]);
 }
 
 /// Every refusal is counted, whether or not the publisher can be told. Fails if `deny` does not count, or is
