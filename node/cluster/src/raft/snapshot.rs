@@ -209,7 +209,7 @@ impl Snapshots {
         let data = match &self.backend {
             Backend::Folder(folder) => {
                 let mut unfinished = folder.create(&format!("{name}-{:016x}.snap", env::random_u64()))?;
-                let mut writer = SnapshotWriter::new(StateFile::Snapshot, &mut unfinished.file, &header)?;
+                let mut writer = SnapshotWriter::new(StateFile::Snapshot, &mut unfinished, &header)?;
                 view.write(&mut writer)?;
                 writer.finish()?;
                 unfinished.sync()?;

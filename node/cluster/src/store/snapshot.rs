@@ -20,6 +20,8 @@ const FORMAT: u16 = 1;
 const CHUNK_LEN: usize = 256 << 10;
 /// Most bytes of a header; a longer one counts as damage.
 const MAX_HEADER_LEN: u32 = 16 << 20;
+/// A snapshot is synced in steps of this size. Syncs of the log would wait behind one large writeback.
+const SYNC_BYTES: usize = 4 << 20;
 /// Finished snapshots kept in the folder.
 const KEPT: usize = 2;
 
@@ -250,7 +252,8 @@ pub struct SnapshotFolder {
 
 /// A snapshot that is being written. Its file is removed on drop, unless [`SnapshotFolder::keep`] has renamed it.
 pub struct Unfinished {
-    pub file: BufWriter<File>,
+    file: BufWriter<File>,
+    unsynced_bytes: usize,
     pub path: PathBuf,
 }
 
@@ -321,7 +324,7 @@ impl SnapshotFolder {
         let path = self.dir.join(format!("{name}.tmp"));
         remove_if_present(&path)?;
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Unfinished { file: BufWriter::with_capacity(CHUNK_LEN, file), path })
+        Ok(Unfinished { file: BufWriter::with_capacity(CHUNK_LEN, file), unsynced_bytes: 0, path })
     }
 
     /// Makes the synced file at `from` the snapshot `name`, durably, and removes all but the
@@ -401,6 +404,22 @@ impl Unfinished {
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.flush()?;
         self.file.get_ref().sync_all()
+    }
+}
+
+impl Write for Unfinished {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.file.get_ref().sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced_bytes += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
     }
 }
 
