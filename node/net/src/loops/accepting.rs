@@ -20,6 +20,9 @@ use crate::websocket::WebSocket;
 
 /// Connections accepted per listener and turn.
 const ACCEPTS_PER_TURN: usize = 16;
+/// A long turn accepts two more per millisecond, up to this many. Otherwise busy connections would lower
+/// the accept rate.
+const ACCEPTS_PER_LONG_TURN: usize = 64;
 /// While more clients come than the accept rate allows, several are accepted together. Each turn of the loop costs more
 /// than a client does.
 const ACCEPT_PAUSE_MS: u64 = 10;
@@ -37,14 +40,16 @@ fn sockets_max(limits: &Limits) -> u64 {
 
 impl Loop {
     pub(super) fn accept(&mut self) {
-        if !self.accepting || self.pauses() {
+        if !self.accepting || !self.listeners.iter().any(|listener| listener.ready) || self.pauses() {
             return;
         }
         self.first_listener += 1;
         let rate = self.accept_rate();
+        let turn_ms = self.clock_ms() - self.now_ms;
+        let accepts = (ACCEPTS_PER_TURN + 2 * turn_ms as usize).min(ACCEPTS_PER_LONG_TURN);
         let (first, count) = (self.first_listener, self.listeners.len());
         for index in (0..count).map(|index| (first + index) % count) {
-            for _ in 0..ACCEPTS_PER_TURN {
+            for _ in 0..accepts {
                 let listener = &mut self.listeners[index];
                 if !listener.ready || self.now_ms < listener.admits_at_ms {
                     break;
