@@ -128,13 +128,17 @@ impl PublishOrder {
     /// Records the held messages in the node's account. They were read already, so only further reading can be paused.
     pub(crate) fn charge_held(&mut self, conn: &Conn) {
         self.awaits_turn &= !self.held.is_empty();
+        if self.held.is_empty() && self.reservation.is_some() {
+            self.held = VecDeque::new();
+        }
         if self.held_bytes <= ALLOWANCE_BYTES && !self.awaits_turn {
             (self.reservation, self.is_memory_short) = (None, false);
             return;
         }
         let reservation =
             self.reservation.get_or_insert_with(|| Box::new(conn.buffer_reservation(Category::Inbound)));
-        reservation.resize(self.held_bytes as u64);
+        reservation
+            .resize((self.held_bytes + (self.held.capacity() - self.held.len()) * size_of::<Held>()) as u64);
         self.is_memory_short = reservation.room_at(Priority::Low) == 0;
     }
 

@@ -53,8 +53,10 @@ impl Partial {
     }
 
     /// Records what was read; it is too late to refuse that.
-    fn record(&mut self, conn: &Conn) {
-        if self.charge.is_some() || self.bytes.len() > ALLOWANCE_BYTES {
+    /// A paused connection has no allowance, because thousands may be paused at once.
+    fn record(&mut self, conn: &Conn, is_read: bool) {
+        let allowance = if is_read { ALLOWANCE_BYTES } else { size_of::<Charge>() };
+        if self.charge.is_some() || self.bytes.len() > allowance {
             self.charge(conn);
         }
     }
@@ -160,7 +162,7 @@ impl Inbound {
                 self.since_ms = now_ms;
             }
         }
-        partial.record(conn);
+        partial.record(conn, is_read);
     }
 
     /// Runs the memory timers of both directions, which may close the connection. Returns when the next one is due.
