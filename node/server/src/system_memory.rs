@@ -22,6 +22,8 @@ const PURGE_REPORTS: u32 = 40;
 /// With such a limit, the replay at a start can free more between two reports than a full node has to spare. A smaller
 /// node has room for its state twice.
 const TIGHT_LIMITS: Range<u64> = 256 << 20..4 << 30;
+/// A burst can free this much before mimalloc's purge delay has passed.
+const BURST_BYTES: u64 = 384 << 20;
 
 /// The bound of the proposal queue, and of the queue for each other node: `default_bytes`, or less on a small node.
 pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize {
@@ -34,7 +36,10 @@ pub(crate) fn queue_bytes(memory: &MemoryAccount, default_bytes: usize) -> usize
 /// Whether the allocator's free pages matter. They are not measured during the replay at a start, which can free hundreds of
 /// megabytes per second, so a large state is reason enough.
 fn needs_eager_purge(usage: &MemoryUsage) -> bool {
-    usage.limit > 0 && (usage.unaccounted > usage.limit / 10 || usage.accounted() > usage.limit / 2)
+    usage.limit > 0
+        && (usage.accounted() + BURST_BYTES > usage.limit
+            || usage.unaccounted > usage.limit / 10
+            || usage.accounted() > usage.limit / 2)
 }
 
 /// These structures count their own bytes. Sampling them keeps the account off their hot paths.
