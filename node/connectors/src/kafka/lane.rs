@@ -10,8 +10,8 @@ use std::time::Duration;
 use foldhash::{HashMap, HashMapExt as _};
 use futures::future::BoxFuture;
 use rdkafka::error::RDKafkaErrorCode as Code;
-use sql::Row;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use util::env;
@@ -19,6 +19,7 @@ use util::env;
 use super::client::Role as _;
 use super::pool::Pool;
 use super::producer::Delivery;
+use super::staging::{Encoded, Staging};
 use super::{BATCH_ROWS_MAX, Kafka, ffi, topics};
 use crate::{Action, Context, Item, Report};
 
@@ -32,14 +33,15 @@ const DRAIN_STALL: Duration = Duration::from_secs(1);
 const BAD_TOPICS_MAX: usize = 1000;
 /// Finished rows that are remembered although the flow has not asked for them again.
 const ORPHANS_MAX: usize = BATCH_ROWS_MAX;
-/// The most rows that are queued without yielding to other tasks.
-const YIELD_EVERY: usize = 1000;
+/// Rows that are encoded or queued without yielding to other tasks. Twice as many, to keep a partition's together.
+const YIELD_EVERY: usize = 2000;
 
 pub struct Lane {
     kafka: Arc<Kafka>,
     context: Arc<Context>,
     session: Option<Session>,
-    rows: HashMap<Arc<str>, RowState>,
+    /// Those of the current batch, in its order, followed by those that earlier batches have left.
+    rows: Vec<(Arc<str>, RowState)>,
 }
 
 /// The result of looking up topics: for each, its number of partitions or the broker's error.
@@ -50,7 +52,7 @@ struct Session {
     pool: Pool,
     /// Rows are queued only for these. librdkafka would hold rows for a missing topic, and not notice its creation.
     /// The values are partition counts, which may be stale.
-    good_topics: HashMap<String, usize>,
+    good_topics: HashMap<Arc<str>, usize>,
     bad_topics: HashSet<String>,
     /// Kept across calls, because it cannot be cancelled.
     lookup: Option<Lookup>,
@@ -58,10 +60,13 @@ struct Session {
     is_retired: bool,
 }
 
+#[derive(Default)]
 enum RowState {
+    #[default]
+    Unsent,
     InFlight {
         delivery: Delivery,
-        topic: String,
+        topic: Arc<str>,
         is_alone: bool,
     },
     /// Brokers refuse whole record batches as too large, so this row is sent again in a batch of its own.
@@ -80,16 +85,28 @@ impl RowState {
 
 impl Lane {
     pub fn new(kafka: Arc<Kafka>, context: Arc<Context>) -> Self {
-        Self { kafka, context, session: None, rows: HashMap::new() }
+        Self { kafka, context, session: None, rows: Vec::new() }
+    }
+
+    /// Gives each row of a batch its index, with what is known of it from earlier attempts.
+    fn align(&mut self, items: &[Item]) {
+        let sent = self.rows.drain(..).filter(|(_, row)| !matches!(row, RowState::Unsent));
+        let mut earlier: HashMap<_, _> = sent.collect();
+        self.rows.extend(items.iter().map(|item| {
+            let known = if earlier.is_empty() { None } else { earlier.remove(&item.id) };
+            (item.id.clone(), known.unwrap_or_default())
+        }));
+        self.rows.extend(earlier);
     }
 
     async fn deliver_batch(&mut self, items: &[Item]) -> Report {
         self.collect_reports();
         if self.session.as_ref().is_some_and(|session| session.is_retired)
-            && !self.rows.values().any(RowState::is_in_flight)
+            && !self.rows.iter().any(|(_, row)| row.is_in_flight())
         {
             self.session = None;
         }
+        self.align(items);
         let outage = self.send_batch(items).await.err();
         self.collect_reports();
         let report = self.report(items);
@@ -99,7 +116,7 @@ impl Lane {
                 || pool.first().client.has_stale_certificates(&self.kafka.endpoint, &self.context).await)
         {
             self.session = None;
-            self.rows.retain(|_, row| !row.is_in_flight());
+            self.rows.retain(|(_, row)| !row.is_in_flight());
         }
         report.unavailable(self.kafka.endpoint.locate(&why), None)
     }
@@ -132,6 +149,7 @@ impl Lane {
 
     /// Waits for the rows in flight while the brokers keep acknowledging them.
     async fn drain_batch(&mut self, items: &[Item]) -> Report {
+        self.align(items);
         if let Self { kafka, context, session: Some(session), rows } = self {
             let monitor = session.pool.monitor();
             let mut batch = Batch { kafka, context, session, rows, items, refused_topics: HashMap::new() };
@@ -149,34 +167,34 @@ impl Lane {
     /// Records the delivery reports that have arrived.
     fn collect_reports(&mut self) {
         let Some(session) = &mut self.session else { return };
-        self.rows.retain(|_, row| {
-            let RowState::InFlight { delivery, topic, is_alone } = row else { return true };
-            let result = match delivery.try_recv() {
-                Ok(result) => result,
-                Err(TryRecvError::Empty) => return true,
-                Err(TryRecvError::Closed) => return false,
+        for (_, row) in &mut self.rows {
+            let RowState::InFlight { delivery, topic, is_alone } = row else { continue };
+            *row = match delivery.try_recv() {
+                Ok(result) => session.outcome(result, topic, *is_alone),
+                Err(TryRecvError::Empty) => continue,
+                Err(TryRecvError::Closed) => RowState::Unsent,
             };
-            session.outcome(result, topic, *is_alone).map(|state| *row = state).is_some()
-        });
+        }
     }
 
     /// Reports the finished rows of the batch, and forgets them.
     fn report(&mut self, items: &[Item]) -> Report {
         let mut report = Report::new(items.len());
         let mut failed: HashMap<String, Vec<usize>> = HashMap::new();
-        for (index, item) in items.iter().enumerate() {
-            match self.rows.remove_entry(&item.id) {
-                Some((_, RowState::Delivered)) => report.deliver(index..index + 1),
-                Some((_, RowState::Rejected(why))) => report.reject(index, why),
-                Some((_, RowState::Failed(why))) => failed.entry(why).or_default().push(index),
-                unfinished => self.rows.extend(unfinished),
+        for (index, (_, row)) in self.rows[..items.len()].iter_mut().enumerate() {
+            match std::mem::take(row) {
+                RowState::Delivered => report.deliver(index..index + 1),
+                RowState::Rejected(why) => report.reject(index, why),
+                RowState::Failed(why) => failed.entry(why).or_default().push(index),
+                unfinished => *row = unfinished,
             }
         }
+        self.rows.retain(|(_, row)| !matches!(row, RowState::Unsent));
         for (why, rows) in failed {
             report.fail(rows, &self.kafka.endpoint.locate(&why));
         }
-        if self.rows.values().filter(|row| !row.is_in_flight()).count() > ORPHANS_MAX {
-            self.rows.retain(|_, row| row.is_in_flight());
+        if self.rows.iter().filter(|(_, row)| !row.is_in_flight()).count() > ORPHANS_MAX {
+            self.rows.retain(|(_, row)| row.is_in_flight());
         }
         report
     }
@@ -193,16 +211,16 @@ impl Session {
         }
     }
 
-    /// What a delivery report means for its row. `None`: the producer has failed, and the row is still to be sent.
-    fn outcome(&mut self, result: Result<(), Code>, topic: &str, is_alone: bool) -> Option<RowState> {
-        let Err(code) = result else { return Some(RowState::Delivered) };
-        Some(match code {
+    /// What a delivery report means for its row.
+    fn outcome(&mut self, result: Result<(), Code>, topic: &str, is_alone: bool) -> RowState {
+        let Err(code) = result else { return RowState::Delivered };
+        match code {
             Code::MessageSizeTooLarge | Code::MessageBatchTooLarge if is_alone => {
                 RowState::Rejected(format!("the record is too large for topic {topic}: {code}"))
             }
             Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => RowState::Suspect,
             Code::InvalidTopic => RowState::Rejected(topics::explain(topic, code)),
-            Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => return None,
+            Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => RowState::Unsent,
             // The other records of a batch with an invalid one.
             Code::InvalidDifferentRecord => RowState::Failed(topics::explain(topic, Code::InvalidRecord)),
             code => {
@@ -211,7 +229,7 @@ impl Session {
                 self.is_retired |= topics::is_missing(code) || code == Code::UnknownPartition;
                 RowState::Failed(topics::explain(topic, code))
             }
-        })
+        }
     }
 }
 
@@ -220,17 +238,17 @@ struct Batch<'a> {
     kafka: &'a Kafka,
     context: &'a Arc<Context>,
     session: &'a mut Session,
-    rows: &'a mut HashMap<Arc<str>, RowState>,
+    rows: &'a mut [(Arc<str>, RowState)],
     items: &'a [Item],
     /// These stay refused for the whole attempt, so that no row overtakes another within its topic.
     refused_topics: HashMap<String, Code>,
 }
 
-impl Batch<'_> {
+impl<'a> Batch<'a> {
     async fn send(&mut self) -> Result<(), String> {
         let creation_ends = env::now() + CREATION;
         // A row that is left from an earlier attempt may now share its record batch.
-        for row in self.rows.values_mut() {
+        for (_, row) in self.rows.iter_mut() {
             if let RowState::InFlight { is_alone, .. } = row {
                 *is_alone = false;
             }
@@ -245,100 +263,106 @@ impl Batch<'_> {
                 sleep(CREATION_POLL).await;
             }
         }
-        for item in self.items {
-            self.settle(&item.id).await;
+        for row in 0..self.items.len() {
+            self.settle(row).await;
         }
         self.isolate_suspects().await
     }
 
     /// Sends each suspect while nothing else is in flight, so that a refusal can only be about that row.
     async fn isolate_suspects(&mut self) -> Result<(), String> {
-        let is_suspect = |item: &&Item| matches!(self.rows.get(&item.id), Some(RowState::Suspect));
-        let suspects: Vec<_> = self.items.iter().filter(is_suspect).collect();
+        let is_suspect = |row: &usize| matches!(self.rows[*row].1, RowState::Suspect);
+        let suspects: Vec<_> = (0..self.items.len()).filter(is_suspect).collect();
         if !suspects.is_empty() {
             self.settle_all().await;
         }
-        for item in suspects {
-            let partition = self.partition(item);
-            self.enqueue(item, partition, true).await?;
-            self.settle(&item.id).await;
+        for row in suspects {
+            let mut staging = Staging::default();
+            self.stage(row, true, &mut staging);
+            self.enqueue_staged(staging, true).await?;
+            self.settle(row).await;
         }
         Ok(())
     }
 
     /// Queues the new rows, and returns the topics that have to be looked up for the rest.
-    ///
-    /// Rows are queued partition by partition. librdkafka starts sending at once, so interleaved rows would cost each
-    /// partition several requests. The sort is stable, which preserves the order of each key.
     async fn enqueue_all(&mut self) -> Result<BTreeSet<String>, String> {
-        let new = self.items.iter().filter(|item| !self.rows.contains_key(&item.id));
-        let mut new: Vec<_> = new.map(|item| (self.partition(item), item)).collect();
-        new.sort_by_key(|(partition, _)| Pool::turn(*partition));
-        let bursts: Vec<_> =
-            new.chunk_by(|a, b| a.0 == b.0).flat_map(|rows| rows.chunks(YIELD_EVERY)).collect();
-        let mut unknown = BTreeSet::new();
-        for burst in bursts {
-            for (partition, item) in burst {
-                unknown.extend(self.enqueue(item, *partition, false).await?);
+        let (mut staging, mut unknown) = (Staging::default(), BTreeSet::new());
+        for row in 0..self.items.len() {
+            if matches!(self.rows[row].1, RowState::Unsent) {
+                unknown.extend(self.stage(row, false, &mut staging));
             }
-            yield_now().await;
+            if staging.is_full() {
+                self.enqueue_staged(std::mem::take(&mut staging), false).await?;
+            } else if (row + 1) % YIELD_EVERY == 0 {
+                yield_now().await;
+            }
         }
+        self.enqueue_staged(staging, false).await?;
         Ok(unknown)
     }
 
-    /// Predicts the row's partition. Rows without a key need no grouping, since librdkafka's partitioning is sticky.
-    fn partition(&self, item: &Item) -> usize {
-        let key = self.kafka.key(item);
-        match self.session.good_topics.get(&self.kafka.topic.render(&item.row)) {
-            Some(partitions) if !key.is_empty() => ffi::partition(&key, *partitions),
-            _ => 0,
-        }
+    /// Returns the row's topic if that has to be looked up first.
+    fn stage(&mut self, row: usize, is_alone: bool, staging: &mut Staging<'a>) -> Option<String> {
+        let item = &self.items[row];
+        let record =
+            self.kafka.record(item).map_err(|why| self.rows[row].1 = RowState::Rejected(why)).ok()?;
+        let (topic, partition) = match self.session.good_topics.get_key_value(&*record.topic) {
+            // Rows without a key need no grouping, since librdkafka's partitioning is sticky.
+            Some((topic, _)) if record.key.is_empty() => (topic.clone(), 0),
+            Some((topic, partitions)) => (topic.clone(), ffi::partition(&record.key, *partitions)),
+            None if is_alone || self.refused_topics.contains_key(&*record.topic) => {
+                ((*record.topic).into(), 0)
+            }
+            None => return Some(record.topic.into_owned()),
+        };
+        staging.push(row, item, topic, partition, &record);
+        None
     }
 
-    /// Returns the row's topic if that has to be looked up first.
-    async fn enqueue(
-        &mut self,
-        item: &Item,
-        partition: usize,
-        is_alone: bool,
-    ) -> Result<Option<String>, String> {
-        let record = match self.kafka.record(item) {
-            Ok(record) => record,
-            Err(why) => {
-                self.rows.insert(Arc::clone(&item.id), RowState::Rejected(why));
-                return Ok(None);
+    async fn enqueue_staged(&mut self, staging: Staging<'a>, is_alone: bool) -> Result<(), String> {
+        let mut unyielded = 0;
+        for burst in staging.into_bursts() {
+            for (row, record) in burst.records() {
+                self.rows[row].1 = self.enqueue(record, is_alone).await?;
+                unyielded += 1;
+                if unyielded % (2 * YIELD_EVERY) == 0 {
+                    yield_now().await;
+                }
             }
-        };
-        let mut queued = match self.refused_topics.get(&record.topic) {
+            if unyielded >= YIELD_EVERY {
+                unyielded = 0;
+                yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn enqueue(&mut self, record: Encoded<'_>, is_alone: bool) -> Result<RowState, String> {
+        let Encoded { topic, partition, .. } = record;
+        let mut queued = match self.refused_topics.get(&**topic) {
             Some(code) => Err(*code),
-            None if is_alone || self.session.good_topics.contains_key(&record.topic) => {
-                self.session.pool.producer(partition).enqueue(&record)
-            }
-            None => return Ok(Some(record.topic)),
+            None => self.session.pool.producer(partition).enqueue(record),
         };
         // A template can make the records of one batch larger than the producer's queue.
         if matches!(queued, Err(Code::QueueFull)) {
             self.settle_all().await;
-            queued = self.session.pool.producer(partition).enqueue(&record);
+            queued = self.session.pool.producer(partition).enqueue(record);
         }
-        let topic = record.topic;
-        let state = match queued {
-            Ok(delivery) => RowState::InFlight { delivery, topic, is_alone },
+        Ok(match queued {
+            Ok(delivery) => RowState::InFlight { delivery, topic: topic.clone(), is_alone },
             Err(Code::MessageSizeTooLarge) => {
                 RowState::Rejected(format!("the record is too large: {} bytes", record.value.len()))
             }
-            Err(Code::InvalidTopic) => RowState::Rejected(topics::explain(&topic, Code::InvalidTopic)),
+            Err(Code::InvalidTopic) => RowState::Rejected(topics::explain(topic, Code::InvalidTopic)),
             Err(code @ (Code::QueueFull | Code::Fatal)) => return Err(code.to_string()),
             Err(code) => {
                 // As for a topic that vanishes while rows are in flight.
-                self.session.is_retired |= self.session.good_topics.remove(&topic).is_some();
-                let why = topics::explain(&topic, code);
-                self.refused_topics.insert(topic, code);
-                RowState::Failed(why)
+                self.session.is_retired |= self.session.good_topics.remove(topic).is_some();
+                self.refused_topics.insert(topic.to_string(), code);
+                RowState::Failed(topics::explain(topic, code))
             }
-        };
-        self.rows.insert(Arc::clone(&item.id), state);
-        Ok(None)
+        })
     }
 
     /// Sorts topics into good and refused ones. Returns whether some are neither, because they may be being created.
@@ -368,7 +392,7 @@ impl Batch<'_> {
             match partitions {
                 Ok(partitions) => {
                     session.pool.prepare(self.kafka, self.context, &name, partitions).await?;
-                    session.good_topics.insert(name, partitions);
+                    session.good_topics.insert(name.into(), partitions);
                 }
                 Err(_) if is_inherited => {}
                 Err(code)
@@ -390,20 +414,18 @@ impl Batch<'_> {
     }
 
     async fn settle_all(&mut self) {
-        for id in self.rows.keys().cloned().collect::<Vec<_>>() {
-            self.settle(&id).await;
+        for row in 0..self.rows.len() {
+            self.settle(row).await;
         }
     }
 
     /// Waits for the delivery report of a row that is in flight.
-    async fn settle(&mut self, id: &Arc<str>) {
-        let Some(row) = self.rows.get_mut(id) else { return };
+    async fn settle(&mut self, row: usize) {
+        let (_, row) = &mut self.rows[row];
         let RowState::InFlight { delivery, topic, is_alone } = row else { return };
-        let result = delivery.await.unwrap_or(Err(Code::PurgeQueue));
-        match self.session.outcome(result, topic, *is_alone) {
-            Some(state) => *row = state,
-            None => drop(self.rows.remove(id)),
-        }
+        // A report that has arrived must not use up the task's budget.
+        let result = unconstrained(delivery).await.unwrap_or(Err(Code::PurgeQueue));
+        *row = self.session.outcome(result, topic, *is_alone);
     }
 }
 
@@ -417,8 +439,7 @@ impl Action for Lane {
     }
 
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
-        let Kafka { endpoint, topic, .. } = &*self.kafka;
-        let topic = (!topic.has_columns()).then(|| topic.render(&Row::default()));
-        Box::pin(topics::check(endpoint, &self.context, topic, !endpoint.create))
+        let Kafka { endpoint, fixed_topic, .. } = &*self.kafka;
+        Box::pin(topics::check(endpoint, &self.context, fixed_topic.clone(), !endpoint.create))
     }
 }

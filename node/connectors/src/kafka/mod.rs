@@ -13,6 +13,7 @@ mod oauth;
 mod pool;
 mod producer;
 mod sasl;
+mod staging;
 pub mod topics;
 
 use std::borrow::Cow;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 
 use sql::{Row, Template};
 
-use super::{Action, BadTarget, Batching, Connector, Context, FLOW_HOPS, Item, Options};
+use super::{Action, BadTarget, Batching, Connector, Context, Item, Options};
 use endpoint::Endpoint;
 use lane::Lane;
 
@@ -38,6 +39,8 @@ const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 struct Kafka {
     endpoint: Endpoint,
     topic: Template,
+    /// Set if the template has no columns.
+    fixed_topic: Option<String>,
     /// `None`: that of the row.
     key: Option<Template>,
     /// `None`: the row as JSON.
@@ -47,12 +50,10 @@ struct Kafka {
 }
 
 struct Record<'a> {
-    topic: String,
+    topic: Cow<'a, str>,
     /// Empty: it has none.
     key: Cow<'a, [u8]>,
     value: Vec<u8>,
-    headers: [(&'static str, Option<&'a str>); 2],
-    timestamp: i64,
 }
 
 pub fn connector(
@@ -82,8 +83,9 @@ pub fn connector(
             Template::parse(name).map_err(|error| BadTarget::option("topic", error.to_string()))?
         }
     };
-    if !topic.has_columns() {
-        check_topic(&topic.render(&Row::default())).map_err(|error| BadTarget::option("topic", error))?;
+    let fixed_topic = (!topic.has_columns()).then(|| topic.render(&Row::default()));
+    if let Some(name) = &fixed_topic {
+        check_topic(name).map_err(|error| BadTarget::option("topic", error))?;
     }
     let named = options.text("compression").unwrap_or_else(|| "none".to_owned());
     let compression = CODECS.into_iter().find(|codec| *codec == named).ok_or_else(|| {
@@ -91,7 +93,7 @@ pub fn connector(
     })?;
     let batching = Batching::new(BATCH_ROWS, 1).sticky().take_up_to(BATCH_ROWS_MAX, &mut options)?;
     options.finish(&[&KNOWN[..], &endpoint.known()].concat())?;
-    Ok(Box::new(Arc::new(Kafka { endpoint, topic, key, value, compression, batching })))
+    Ok(Box::new(Arc::new(Kafka { endpoint, topic, fixed_topic, key, value, compression, batching })))
 }
 
 /// Brokers refuse other names, and a name that users have made may be any text.
@@ -115,14 +117,18 @@ impl Kafka {
 
     /// # Errors
     /// The row cannot be a record.
-    fn record<'a>(&self, item: &'a Item) -> Result<Record<'a>, String> {
-        let topic = self.topic.render(&item.row);
-        check_topic(&topic)?;
+    fn record<'a>(&'a self, item: &'a Item) -> Result<Record<'a>, String> {
+        let topic = match &self.fixed_topic {
+            Some(name) => name.into(),
+            None => {
+                let name = self.topic.render(&item.row);
+                check_topic(&name)?;
+                name.into()
+            }
+        };
         let value =
             self.value.as_ref().map_or_else(|| body(&item.row), |value| value.render_bytes(&item.row));
-        let headers = [(ID, Some(&*item.id)), (FLOW_HOPS, item.flow_hops())];
-        let key = self.key(item);
-        Ok(Record { topic, key, value, headers, timestamp: i64::try_from(item.at_ms).unwrap_or(i64::MAX) })
+        Ok(Record { topic, key: self.key(item), value })
     }
 }
 

@@ -13,8 +13,9 @@ use tokio::task::coop::consume_budget;
 use super::client::{Client, Task};
 use super::endpoint::Endpoint;
 use super::monitor::{Monitor, code_of};
-use super::{Kafka, Record, ffi};
-use crate::Context;
+use super::staging::Encoded;
+use super::{BATCH_ROWS, ID, Kafka, ffi};
+use crate::{Context, FLOW_HOPS};
 
 /// Bytes of one record batch. A larger record is sent alone.
 const BATCH_BYTES: usize = 256 << 10;
@@ -40,7 +41,8 @@ pub fn config(target: &Kafka, flow: &str) -> ClientConfig {
         // The same partition for a key as Java's producer picks.
         .set("partitioner", "murmur2_random")
         .set("compression.type", target.compression)
-        .set("linger.ms", "2")
+        // Long enough to queue a partition's records, even if this thread is preempted: see `staging.rs`.
+        .set("linger.ms", if target.batching.rows >= BATCH_ROWS { "10" } else { "2" })
         .set("batch.size", BATCH_BYTES.to_string())
         .set("message.max.bytes", RECORD_MAX_BYTES.to_string())
         .set("queue.buffering.max.kbytes", (QUEUE_MAX_BYTES >> 10).to_string());
@@ -75,17 +77,19 @@ impl Producer {
     ///
     /// # Errors
     /// It was not queued.
-    pub fn enqueue(&self, record: &Record<'_>) -> Result<Delivery, Code> {
+    pub fn enqueue(&self, record: Encoded<'_>) -> Result<Delivery, Code> {
         let (sender, delivery) = oneshot::channel();
-        let present = record.headers.iter().filter(|(_, value)| value.is_some());
-        let headers = present
-            .fold(OwnedHeaders::new(), |headers, (key, value)| headers.insert(Header { key, value: *value }));
-        let mut queued = BaseRecord::<[u8], [u8], _>::with_opaque_to(&record.topic, Box::new(sender))
-            .payload(&record.value)
+        let mut headers =
+            OwnedHeaders::new_with_capacity(2).insert(Header { key: ID, value: Some(record.id) });
+        if record.hops.is_some() {
+            headers = headers.insert(Header { key: FLOW_HOPS, value: record.hops });
+        }
+        let mut queued = BaseRecord::<[u8], [u8], _>::with_opaque_to(record.topic, Box::new(sender))
+            .payload(record.value)
             .timestamp(record.timestamp)
             .headers(headers);
         // Records without a key are spread over all partitions.
-        queued.key = Some(&*record.key).filter(|key| !key.is_empty());
+        queued.key = Some(record.key).filter(|key| !key.is_empty());
         self.client.handle.send(queued).map(|()| delivery).map_err(|(error, _)| code_of(&error))
     }
 
