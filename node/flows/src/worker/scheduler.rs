@@ -86,7 +86,7 @@ pub(crate) enum Next {
 
 /// A batch of new rows that is being filled.
 struct Filling {
-    rows: Vec<Row>,
+    rows: (Vec<Item>, Vec<Ticket>),
     rows_max: usize,
     bytes_left: usize,
 }
@@ -118,19 +118,19 @@ impl Lane {
 
     /// Moves new rows to a batch while they fit. Returns whether it got any.
     fn fill(&mut self, batch: &mut Filling) -> bool {
-        let before = batch.rows.len();
+        let before = batch.rows.0.len();
         while let Some((_, ticket)) = self.front() {
             if ticket.batch_max > 0 {
                 batch.rows_max = batch.rows_max.min(ticket.batch_max);
             }
-            let is_too_large = ticket.bytes > batch.bytes_left && !batch.rows.is_empty();
-            if batch.rows.len() >= batch.rows_max || is_too_large {
+            let is_too_large = ticket.bytes > batch.bytes_left && !batch.rows.0.is_empty();
+            if batch.rows.0.len() >= batch.rows_max || is_too_large {
                 break;
             }
             batch.bytes_left = batch.bytes_left.saturating_sub(ticket.bytes);
             batch.rows.extend(self.ready.pop_front());
         }
-        batch.rows.len() > before
+        batch.rows.0.len() > before
     }
 
     /// The hold of its first row, if its rows may share a batch with those of other lanes. A lane that is isolating or
@@ -243,11 +243,13 @@ impl Scheduler {
         // After a failure, only another row can tell whether the target works.
         let retry = if has_new_rows && lane.prefers_new_rows { Err(None) } else { lane.retry(evidence, now) };
         let mut lanes = vec![index];
-        let (rows, retry) = match retry {
-            Ok((row, place)) => (vec![row], Some(place)),
+        let ((items, tickets), retry) = match retry {
+            Ok((row, place)) => ((vec![row.0], vec![row.1]), Some(place)),
             Err(_) if has_new_rows => {
                 let bytes_left = BATCH_BYTES.max(self.batch_rows * ROW_BYTES_ESTIMATE);
-                let mut batch = Filling { rows: Vec::new(), rows_max: self.batch_rows, bytes_left };
+                let count = ready.min(self.batch_rows);
+                let rows = (Vec::with_capacity(count), Vec::with_capacity(count));
+                let mut batch = Filling { rows, rows_max: self.batch_rows, bytes_left };
                 self.lanes[index].fill(&mut batch);
                 lanes.extend(donors.into_iter().filter(|donor| self.lanes[*donor].fill(&mut batch)));
                 (batch.rows, None)
@@ -260,7 +262,6 @@ impl Scheduler {
         };
         lanes.iter().for_each(|lane| self.lanes[*lane].is_busy = true);
         self.evidence.last_started += 1;
-        let (items, tickets) = rows.into_iter().unzip();
         Next::Send(Batch {
             items,
             tickets,
@@ -366,7 +367,8 @@ impl Scheduler {
         let suspects =
             outcomes.iter().filter(|outcome| matches!(outcome, Outcome::FailedWithOthers(_))).count();
         let last_delivered = outcomes.iter().rposition(|outcome| *outcome == Outcome::Delivered);
-        let (mut settled, mut again, mut unsettled_keys) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut settled, mut again, mut unsettled_keys) =
+            (Vec::with_capacity(items.len()), Vec::new(), BTreeSet::new());
         for (at, ((item, mut ticket), outcome)) in items.into_iter().zip(tickets).zip(outcomes).enumerate() {
             match outcome {
                 Outcome::Delivered => settled.push(self.delivered(serial, ticket)),
