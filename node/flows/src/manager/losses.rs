@@ -27,6 +27,7 @@ impl Flows {
             let flows: Vec<_> = self.running.read().values().map(of).collect();
             let cluster = &self.services.cluster;
             for (flow, is_read) in flows {
+                flow.queue.retire_tenants(|tenant| self.services.publish.tenant_retired_ms(tenant));
                 if is_read {
                     let dropped = cluster.dropped(&flow.name);
                     if dropped > 0 {

@@ -65,6 +65,8 @@ pub(crate) struct Keeper {
     /// Of all queues: what [`Size`] has, in its order.
     used: [AtomicU64; 3],
     looks: AtomicU64,
+    /// While the files approach their limit: half the size of the largest queue.
+    endangered_bytes: AtomicU64,
     /// Queues to look at.
     listed: Mutex<Vec<Arc<Queue>>>,
     some: Notify,
@@ -98,6 +100,7 @@ impl Keeper {
             knows_free: AtomicBool::new(false),
             used: Default::default(),
             looks: AtomicU64::new(0),
+            endangered_bytes: AtomicU64::new(u64::MAX),
             listed: Mutex::default(),
             some: Notify::new(),
             in_a_hurry: AtomicBool::new(false),
@@ -150,6 +153,11 @@ impl Keeper {
     /// Messages should leave the memory at once.
     pub(super) fn is_short_of_memory(&self) -> bool {
         self.used().recent > self.limits.memory_bytes / 2
+    }
+
+    /// Whether a queue of this size would soon lose its oldest file.
+    pub(super) fn is_about_to_drop(&self, disk_bytes: u64) -> bool {
+        disk_bytes > self.endangered_bytes.load(Ordering::Relaxed)
     }
 
     /// What a worker may take at once: less and less while many targets are away.
@@ -286,6 +294,9 @@ impl Keeper {
     fn keep_within_limits(&self, with_files: &HashMap<usize, Arc<Queue>>) {
         let used = || self.used().disk;
         let limit = self.disk_limit();
+        let sizes =
+            with_files.values().take_while(|_| used() > limit / 8 * 7).map(|queue| queue.disk_bytes());
+        self.endangered_bytes.store(sizes.max().map_or(u64::MAX, |bytes| bytes / 2), Ordering::Relaxed);
         while used() > limit {
             let largest = with_files.values().max_by_key(|queue| queue.disk_bytes());
             if !largest.is_some_and(|queue| queue.drop_oldest_file()) {

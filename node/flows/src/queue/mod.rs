@@ -7,9 +7,11 @@ mod files;
 mod index;
 mod keeper;
 mod record;
+mod tenant_shares;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +29,7 @@ pub(crate) use record::Origin;
 use super::counters::Counters;
 use super::{Amount, Waiting, WorkerQueue};
 use index::{Next, QueueIndex};
+use tenant_shares::TenantShares;
 
 /// Why messages are dropped.
 const MEMORY_FULL: &str = "the node's in-memory flow buffer is full because the disk cannot keep up";
@@ -41,6 +44,7 @@ const READ_ATTEMPTS: u32 = 30;
 #[derive(Debug)]
 struct Inner {
     index: QueueIndex,
+    tenants: TenantShares,
     /// What an earlier process has left is known. The worker gets messages, and the keeper writes them.
     is_open: bool,
     /// The keeper will look at this queue.
@@ -66,7 +70,13 @@ impl Queue {
     /// A queue without files, if `has_files` is not set. Otherwise it has to be [opened](Self::open).
     pub fn new(folder: PathBuf, has_files: bool, keeper: Arc<Keeper>, counters: Arc<Counters>) -> Arc<Self> {
         let index = QueueIndex::new(keeper.queue_bytes());
-        let inner = Inner { index, is_open: !has_files, is_listed: false, is_removed: false };
+        let inner = Inner {
+            index,
+            tenants: TenantShares::default(),
+            is_open: !has_files,
+            is_listed: false,
+            is_removed: false,
+        };
         let (some, gone) = (Notify::new(), Notify::new());
         let is_gone = AtomicBool::new(false);
         Arc::new(Self { folder, keeper, counters, inner: Mutex::new(inner), some, is_gone, gone })
@@ -106,20 +116,45 @@ impl Queue {
         let (look, room) = (self.keeper.look(), self.keeper.memory_room());
         let pushed = self.with(|inner| {
             if inner.is_removed {
-                return Some((true, false));
+                return Ok((true, false));
             }
-            (inner.index.size.recent < room).then(|| {
-                inner.index.push(waiting, look);
-                (std::mem::replace(&mut inner.is_listed, true), inner.index.is_large())
-            })
+            let tenant = waiting.arrival.tenant();
+            inner.tenants.retain(inner.index.len());
+            if let Some(tenant) = tenant
+                && (inner.index.size.recent >= room / 8 * 7
+                    || self.keeper.is_about_to_drop(inner.index.size.disk))
+                && inner.tenants.exceeds_share(tenant, inner.index.len())
+            {
+                return Err(format!(
+                    "the node's flow buffer is almost full, and tenant {tenant:?} exceeds its share"
+                )
+                .into());
+            }
+            if inner.index.size.recent >= room {
+                return Err(Cow::Borrowed(MEMORY_FULL));
+            }
+            inner.tenants.add(&waiting.arrival, self.keeper.file_bytes());
+            inner.index.push(waiting, look);
+            Ok((std::mem::replace(&mut inner.is_listed, true), inner.index.is_large()))
         });
-        let Some((was_listed, is_large)) = pushed else { return self.counters.dropped(1, MEMORY_FULL) };
+        let (was_listed, is_large) = match pushed {
+            Ok(pushed) => pushed,
+            Err(why) => return self.counters.dropped(1, &why),
+        };
         self.some.notify_one();
         if !was_listed {
             self.keeper.list(self.clone());
         }
         if is_large || self.keeper.is_short_of_memory() {
             self.keeper.hurry();
+        }
+    }
+
+    /// Stops charging the names of removed tenants. `retired_ms` locks the state, so it runs without this queue's lock.
+    pub fn retire_tenants(&self, retired_ms: impl Fn(&str) -> u64) {
+        let tenants = self.inner.lock().tenants.since_ms.clone();
+        for (tenant, _) in tenants.iter().filter(|(tenant, since_ms)| **since_ms < retired_ms(tenant)) {
+            self.inner.lock().tenants.retire(tenant);
         }
     }
 

@@ -321,3 +321,42 @@ async fn the_folder_of_a_removed_flow_goes() {
     assert_eq!((queue.amount().messages, keeper.used_bytes()), (0, (0, 0)));
     assert_eq!(counters.status().with(queue.amount()).dropped, 0);
 }
+
+#[tokio::test]
+async fn a_flood_of_some_tenants_evicts_only_their_own_messages() {
+    const END: u64 = 40_000;
+    const LIMITS: Limits = Limits { memory_bytes: 4 << 20, disk_bytes: 512 << 10 };
+    let fill = |queue: &Arc<Queue>, indexes: std::ops::Range<u64>, tenants: &[&str]| {
+        for (index, tenant) in indexes.zip(tenants.iter().cycle()) {
+            queue.push(waiting(queue.keeper.origin(), index, &format!("$tenant/{tenant}/c")));
+            if index % 100 == 99 {
+                queue.keeper.look_after_all(true);
+            }
+        }
+    };
+    for (calm, flooders, restarts) in [
+        (100, &["a"][..], false),
+        (2_500, &["a"], false),
+        (100, &["a", "b"], false),
+        (100, &["a"], true),
+        (0, &["a"], false),
+    ] {
+        let dir = tempfile::tempdir().expect("a folder");
+        let open = |epoch| queue(&dir.path().join("f"), &keeper(epoch, LIMITS)).0;
+        let mut queue = open(1);
+        fill(&queue, 0..calm, &["c"]);
+        if restarts {
+            queue = open(2);
+        }
+        fill(&queue, calm..END, flooders);
+        queue.retire_tenants(|tenant| if tenant == "a" { u64::MAX } else { 0 });
+        fill(&queue, END..END + 1, &["a"]);
+
+        let kept: Vec<_> =
+            take_all(&queue, queue.amount().messages as usize).await.iter().map(|id| id.index).collect();
+        assert!(kept.len() < END as usize / 2, "{}", kept.len());
+        assert!(kept.starts_with(&Vec::from_iter(0..calm)), "{calm}, {flooders:?}, {restarts}");
+        assert_eq!(kept.contains(&(END - 1)), calm == 0, "a tenant alone keeps its newest");
+        assert_eq!(kept.last(), Some(&END), "a namesake starts afresh");
+    }
+}
