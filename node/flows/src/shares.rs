@@ -20,6 +20,8 @@ const OFFENDING_CLIENTS_MAX: usize = 3;
 pub struct DeadLetterShares {
     limit: u64,
     total: u64,
+    /// The letters of removed tenants.
+    retired: u64,
     /// A letter was stored beyond the limit.
     has_overflowed: bool,
     clients: HeavyHitters,
@@ -36,6 +38,7 @@ impl DeadLetterShares {
         Self {
             limit,
             total: 0,
+            retired: 0,
             has_overflowed: false,
             clients: counters.clone(),
             users: counters,
@@ -46,7 +49,7 @@ impl DeadLetterShares {
 
     /// Adds the next dead letter, which takes `bytes`.
     pub fn add(&mut self, letter: &Arrival, bytes: u64) {
-        self.has_overflowed |= self.total >= self.limit;
+        self.has_overflowed |= self.total >= self.limit + self.retired;
         self.total += bytes;
         let tenant = letter.tenant().map(|name| Owner::Tenant(name.into()));
         if let Some(held) = tenant.as_ref().and_then(|tenant| self.offending_tenants.get_mut(tenant)) {
@@ -58,6 +61,16 @@ impl DeadLetterShares {
         }
         self.charge_publisher(letter, bytes);
         while self.total >= self.limit + self.exempt_bytes(Contention::ALL) && self.blame_largest_tenant() {}
+    }
+
+    /// Adds a letter of a tenant that was removed since. It must count against neither a namesake nor the other tenants.
+    pub fn add_retired(&mut self, bytes: u64) {
+        self.total += bytes;
+        self.retired += bytes;
+    }
+
+    pub fn retired_bytes(&self) -> u64 {
+        self.retired
     }
 
     /// Returns false if tenants have too few of the letters to be the cause.
@@ -126,6 +139,7 @@ impl DeadLetterShares {
             .flat_map(|(counters, _)| counters.above_threshold())
             .map(|(_, bytes)| bytes)
             .chain(self.offending_tenants.values().filter(|_| contention.tenants || self.has_overflowed))
+            .chain([&self.retired])
             .sum()
     }
 }
@@ -262,5 +276,13 @@ mod tests {
     fn one_device_does_not_incriminate_its_tenant() {
         let shares = filled(|_| from("$tenant/a/bad", None));
         assert_eq!(shares.offenders().collect::<Vec<_>>(), [&Owner::Client("$tenant/a/bad".into())]);
+    }
+
+    #[test]
+    fn a_removed_tenants_letters_leave_its_namesake_the_whole_limit() {
+        let mut shares = DeadLetterShares::new(100_000);
+        shares.add_retired(150_000);
+        shares.add(&from("$tenant/acme/c", None), 50_000);
+        assert_eq!((shares.offenders().count(), shares.exempt_bytes(Contention::default())), (0, 150_000));
     }
 }

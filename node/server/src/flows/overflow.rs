@@ -28,6 +28,8 @@ struct Tally {
     /// Letters ever purged or redriven. The shares cannot forget one, so a change starts a new tally.
     removed: u64,
     shares: DeadLetterShares,
+    /// The tenants with letters, by their [identities](state::Settings::tenant_retired_ms). A change starts a new tally too.
+    tenants: BTreeMap<String, u64>,
     next_letter: u64,
     /// Found in the replicated backlog, whose messages may have been published on any node.
     contention: Contention,
@@ -117,7 +119,7 @@ impl DeadLetterOverflow {
                 tenants: tenants || local.tenants,
             };
             let exempt = tally.shares.exempt_bytes(contention);
-            if exempt > 0
+            if exempt > tally.shares.retired_bytes()
                 || tally.shares.offenders().next().is_none()
                 || !self.search_backlog(flow, &mut tally).await?
             {
@@ -163,17 +165,36 @@ impl DeadLetterOverflow {
             self.forget(flow);
             return Ok(None);
         };
-        let known = self.tallies.lock().get(flow).cloned();
+        let retired_ms = |tenant: &str| self.broker.state().settings().tenant_retired_ms(tenant);
+        let mut known = self.tallies.lock().get(flow).cloned();
+        if known.take_if(|tally| tally.tenants.iter().any(|(name, ms)| retired_ms(name) != *ms)).is_some() {
+            self.forget(flow);
+        }
         let mut tally =
             known.filter(|tally| (tally.feed, tally.removed) == (feed, removed)).unwrap_or_else(|| {
                 let (shares, contention) = (DeadLetterShares::new(limit), Contention::default());
-                Tally { feed, removed, shares, next_letter: 0, contention, next_queued: 0 }
+                Tally {
+                    feed,
+                    removed,
+                    shares,
+                    tenants: BTreeMap::new(),
+                    next_letter: 0,
+                    contention,
+                    next_queued: 0,
+                }
             });
         for range in ranges {
             tally.next_letter = tally.next_letter.max(range.start);
             while tally.next_letter < range.end {
                 for (letter, bytes) in self.read(flow, feed, tally.next_letter..range.end).await? {
-                    tally.shares.add(&letter, bytes);
+                    let identity = letter
+                        .tenant()
+                        .map(|name| *tally.tenants.entry(name.into()).or_insert_with(|| retired_ms(name)));
+                    if identity.is_some_and(|ms| letter.at_ms < ms) {
+                        tally.shares.add_retired(bytes);
+                    } else {
+                        tally.shares.add(&letter, bytes);
+                    }
                     tally.next_letter += 1;
                 }
             }
