@@ -1,6 +1,6 @@
 //! The messages that a worker has read and not acknowledged yet. They finish in any order, and leave in order.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -8,7 +8,7 @@ use connectors::Batching;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::scheduler::{Failure, Settled};
-use crate::Waiting;
+use crate::{Id, Waiting};
 
 /// What a window may hold however many flows are stuck, so that it can still get past a bad row.
 const SHARE_MIN_BYTES: usize = 64 << 10;
@@ -86,6 +86,8 @@ pub(super) struct Window {
     evaluated: u64,
     /// Messages that wait for their dead letter.
     failed: VecDeque<u64>,
+    /// The matched messages that [`Self::clear`] has forgotten. They may be read again, and must not be counted twice.
+    forgotten: HashSet<Id>,
     message_bytes: usize,
     row_bytes: usize,
     /// What the budget knows of these.
@@ -105,6 +107,7 @@ impl Window {
             first: 0,
             evaluated: 0,
             failed,
+            forgotten: HashSet::new(),
             message_bytes: 0,
             row_bytes: 0,
             charged: 0,
@@ -153,7 +156,14 @@ impl Window {
         limit.saturating_sub(self.charged)
     }
 
-    pub fn extend(&mut self, messages: Vec<Waiting>) {
+    pub fn extend(&mut self, mut messages: Vec<Waiting>) {
+        if !self.forgotten.is_empty() && !messages.is_empty() {
+            let before = self.forgotten.len();
+            messages.iter_mut().for_each(|waiting| waiting.is_matched |= self.forgotten.remove(&waiting.id));
+            if self.forgotten.len() == before {
+                self.forgotten = HashSet::new();
+            }
+        }
         self.message_bytes += messages.iter().map(|waiting| waiting.arrival.size_bytes()).sum::<usize>();
         self.slots.extend(messages.into_iter().map(|waiting| Slot::new(waiting, false)));
         self.charge();
@@ -280,7 +290,8 @@ impl Window {
 
     /// Forgets all messages.
     pub fn clear(&mut self) {
-        self.slots.clear();
+        let matched = self.slots.drain(..).filter(|slot| slot.waiting.is_matched && !slot.is_done);
+        self.forgotten = matched.map(|slot| slot.waiting.id).collect();
         self.message_bytes = 0;
         self.rewind();
     }
@@ -289,5 +300,23 @@ impl Window {
 impl Drop for Window {
     fn drop(&mut self) {
         self.budget.used.fetch_sub(self.charged, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{arrival, message};
+
+    #[test]
+    fn messages_that_are_read_again_stay_matched() {
+        let read =
+            |index| Waiting::unfiltered(Id { index, ..Id::default() }, Arc::new(arrival(message("t", "p"))));
+        let mut window = Window::new(&Budget::new(1 << 20));
+        window.extend((0..3).map(read).collect());
+        (0..2).for_each(|_| window.evaluated(1, Vec::new(), 1, None));
+        window.clear();
+        window.extend((1..4).map(read).collect());
+        assert!(window.slots.iter().map(|slot| slot.waiting.is_matched).eq([true, false, false]));
     }
 }
