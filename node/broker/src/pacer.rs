@@ -58,7 +58,7 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// lose their leases if they were outrun.
 pub(crate) const UNCONFIRMED_MAX: usize = 2 * FAN_OUT_MAX;
 /// A node that takes longer to catch up has probably failed, and must not stop the others.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(600);
 /// See [`Pacer::write_off_stuck`].
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 /// Waiters that one task resumes.
