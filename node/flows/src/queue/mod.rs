@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use util::env;
@@ -348,6 +348,16 @@ impl WorkerQueue for Reader {
             self.taking = None;
             Some(messages)
         })
+    }
+
+    fn prefetch(&mut self, max: usize, max_bytes: usize) {
+        // The first poll starts the read of a file.
+        if self.taking.is_none()
+            && self.queue.disk_bytes() > 0
+            && let Some(messages) = self.next(max, max_bytes).now_or_never().flatten()
+        {
+            self.taking = Some(Box::pin(std::future::ready(messages)));
+        }
     }
 
     fn done(&mut self, count: usize) -> BoxFuture<'_, ()> {

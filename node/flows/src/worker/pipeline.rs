@@ -14,7 +14,7 @@ use util::env::{self, Instant};
 use super::evaluate::{self, Evaluated};
 use super::scheduler::{Batch, Failure, Next, Scheduler, Ticket};
 use super::window::Window;
-use super::{GRACE, READ_BYTES, Services, dead_letters, read, read_max};
+use super::{GRACE, LARGE_READ_MAX, READ_BYTES, Services, dead_letters, read, read_max};
 use crate::flow::Flow;
 use crate::inflow::Inlet;
 use crate::plan::Plan;
@@ -27,6 +27,9 @@ const IDLE: Duration = Duration::from_secs(60);
 const YIELD_EVERY: usize = 64;
 /// Free space that a window needs to prefetch. A prefetched read is not charged yet, so it must be about to fit.
 const PREFETCH_ROOM_BYTES: usize = 3 * READ_BYTES;
+/// A read of so many messages indicates a backlog. A batch that takes several reads then waits for the next one.
+const BACKLOG_READ_MIN: usize = 1_500;
+const NEXT_READ_WITHIN: Duration = Duration::from_millis(100);
 
 struct State<'a> {
     window: &'a mut Window,
@@ -140,13 +143,21 @@ impl<'a> Pipeline<'a> {
             tokio::select! {
                 biased;
                 messages = read(backlog, self.checked, limit) => match messages {
-                    Some(messages) => self.state.lock().window.extend(messages),
+                    Some(messages) => self.accept(messages),
                     None => return,
                 },
                 () = self.until_done() => {}
                 () = sleep(IDLE), if is_empty => return,
             }
         }
+    }
+
+    fn accept(&self, messages: Vec<Waiting>) {
+        let mut state = self.state.lock();
+        if messages.len() >= BACKLOG_READ_MIN && self.checked.batching().rows > LARGE_READ_MAX {
+            state.scheduler.expect_more(env::now() + NEXT_READ_WITHIN);
+        }
+        state.window.extend(messages);
     }
 
     fn has_room_to_prefetch(&self) -> bool {

@@ -180,6 +180,8 @@ pub(crate) struct Scheduler {
     batch_rows: usize,
     is_sticky: bool,
     linger: Linger,
+    /// See [`Self::expect_more`].
+    filling_until: Option<Instant>,
     evidence: Evidence,
     known: KnownFailures,
     /// Only for topic targets, which have a single lane.
@@ -194,6 +196,7 @@ impl Scheduler {
             batch_rows: rows,
             is_sticky,
             linger: Linger::new(linger),
+            filling_until: None,
             evidence: Evidence::default(),
             known: KnownFailures::default(),
             tenants: TenantLanes::default(),
@@ -205,6 +208,11 @@ impl Scheduler {
         // No batch can grow any further.
         let has_flushed = is_hurried && self.linger.flush();
         std::mem::replace(&mut self.evidence.is_hurried, is_hurried) != is_hurried || has_flushed
+    }
+
+    /// A backlog is being read, so a batch that is not full should wait for the next read, until this time.
+    pub fn expect_more(&mut self, until: Instant) {
+        self.filling_until = Some(until);
     }
 
     /// Ends the linger time of all rows so far.
@@ -234,10 +242,10 @@ impl Scheduler {
         let first = lane.front().map(|(_, ticket)| ticket.hold);
         let donors = self.donors(index, now);
         let ready: usize = donors.iter().chain([&index]).map(|lane| self.lanes[*lane].ready.len()).sum();
+        let filling_until = self.filling_until.filter(|until| *until > now && !self.evidence.is_hurried);
         let lingers_until = first
-            .flatten()
             .filter(|_| ready < self.batch_rows)
-            .and_then(|hold| self.linger.deadline(hold, now));
+            .and_then(|hold| hold.and_then(|hold| self.linger.deadline(hold, now)).or(filling_until));
         let has_new_rows = first.is_some() && lingers_until.is_none();
         let (lane, evidence) = (&mut self.lanes[index], &self.evidence);
         // After a failure, only another row can tell whether the target works.
@@ -327,6 +335,7 @@ impl Scheduler {
         let is_progress = !settled.is_empty() || rows == 0;
         if has_failed || settled.len() < rows {
             // Neither retries nor the rows that can show whether the target works may linger.
+            self.filling_until = None;
             self.linger.flush();
         }
         if outage.is_some() {
