@@ -42,6 +42,9 @@ const DEFERRED_MS: u64 = 10;
 /// After this long, the remaining connections of a turn are [hurried](session::Inbound::set_hurried). Otherwise a turn
 /// could take a thousand shares.
 const HURRY_AFTER_MS: u64 = 20;
+/// A client that has hung up is not hurried: the next write to it fails, which discards its remaining packets. A turn
+/// spends only this long on such exceptions, because thousands may hang up together.
+const HUNG_UP_MS: u64 = 100;
 /// Time between two attempts to accept without a descriptor, or to see whether a pause is over.
 const RETRY_MS: u64 = 100;
 
@@ -78,6 +81,8 @@ pub(super) struct Loop {
     unsampled_reads: usize,
     began: Instant,
     now_ms: u64,
+    /// What this turn has used of [`HUNG_UP_MS`].
+    hung_up_ms: u64,
     accepting: bool,
     drain_until_ms: Option<u64>,
     faults: Faults,
@@ -130,6 +135,7 @@ impl Loop {
             unsampled_reads: 0,
             began: env::now(),
             now_ms: 0,
+            hung_up_ms: 0,
             accepting: true,
             drain_until_ms: None,
             faults: Faults::default(),
@@ -158,7 +164,7 @@ impl Loop {
             }
             self.mailbox.wakes_up();
             self.mailbox.drift.turn_begins();
-            self.now_ms = self.clock_ms();
+            (self.now_ms, self.hung_up_ms) = (self.clock_ms(), 0);
             for listener in &mut self.listeners {
                 listener.ready |= std::mem::take(&mut listener.starved);
             }
@@ -263,7 +269,7 @@ impl Loop {
             if slot.reading == Reading::Held {
                 // A client that sent packets behind CONNECT and closed answers CONNACK with a reset, which may arrive
                 // before the wake-up that resumes reading.
-                self.attend(token, self.is_late());
+                self.hurry(token, self.is_late(), Self::attend);
                 if self.slot(token).is_some_and(|slot| slot.reading == Reading::Held) {
                     self.remove(token);
                     return;
@@ -291,8 +297,18 @@ impl Loop {
     fn read(&mut self, token: Token) {
         let is_late = self.is_late();
         if !(is_late && self.defers(token, Work::Read)) {
-            self.serve(token, is_late);
+            self.hurry(token, is_late, Self::serve);
         }
+    }
+
+    /// Calls `work` with whether the connection is hurried.
+    fn hurry(&mut self, token: Token, is_late: bool, work: impl FnOnce(&mut Self, Token, bool)) {
+        if !(is_late && self.hung_up_ms < HUNG_UP_MS && self.slot(token).is_some_and(|slot| slot.hung_up)) {
+            return work(self, token, is_late);
+        }
+        let began_ms = self.clock_ms();
+        work(self, token, false);
+        self.hung_up_ms += self.clock_ms() - began_ms;
     }
 
     fn write(&mut self, token: Token) {
@@ -315,7 +331,7 @@ impl Loop {
         if slot.reading == Reading::Held {
             return;
         }
-        slot.set_hurried(is_hurried);
+        slot.inbound.set_hurried(is_hurried);
         let progress = slot.read(&mut self.buffers, now_ms);
         self.reads += 1;
         self.unsampled_reads += 1;
@@ -503,7 +519,7 @@ impl Loop {
             }
             return;
         }
-        slot.set_hurried(is_hurried);
+        slot.inbound.set_hurried(is_hurried);
         let flow = slot.attend(now_ms);
         let goes_on = matches!(flow, Flow::Open | Flow::Yield);
         if goes_on && slot.reading == Reading::Held {
@@ -600,7 +616,7 @@ impl Loop {
             ToLoop::Attend(token) => {
                 let is_late = self.is_late();
                 if !(is_late && self.defers(token, Work::Attend)) {
-                    self.attend(token, is_late);
+                    self.hurry(token, is_late, Self::attend);
                 }
             }
             ToLoop::Write(tokens) => {

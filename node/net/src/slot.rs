@@ -136,11 +136,6 @@ impl Slot {
             && self.transport.is_at_end()
     }
 
-    /// A client that has hung up is never hurried: the next write to it fails, which discards its remaining packets.
-    pub fn set_hurried(&mut self, is_hurried: bool) {
-        self.inbound.set_hurried(is_hurried && !self.hung_up);
-    }
-
     /// Reads what has arrived, within the limits of one turn.
     pub fn read(&mut self, buffers: &mut Buffers, now_ms: u64) -> Progress {
         let most = match self.handshake() {
