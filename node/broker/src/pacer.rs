@@ -221,7 +221,7 @@ impl Pacer {
         let load = self.node.log.load();
         let fill = load.fill / CONGESTION_EXEMPT;
         let is_slow = load.apply_ms >= APPLY_MS_MAX / 2;
-        let is_small = bytes < BYTES_EXEMPT && fill < 1.0 && !is_slow;
+        let is_small = bytes < BYTES_EXEMPT && fill < 1.0 && !is_slow && !load.is_backlogged;
         // Commands like this one would take as long as a full window, if the queue held nothing else.
         let adds_up =
             fan_out >= FAN_OUT_TRIVIAL && (is_slow || fan_out as f64 * fill >= FAN_OUT_TRIVIAL as f64 / 2.0);

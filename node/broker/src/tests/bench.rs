@@ -75,7 +75,11 @@ impl Propose for Hand {
     fn load(&self) -> Load {
         let commands = self.0.lock();
         let waiting = commands.waiting.len();
-        Load { fill: waiting as f64 / QUEUE_COMMANDS as f64, apply_ms: waiting as u32 * commands.ms_each }
+        Load {
+            fill: waiting as f64 / QUEUE_COMMANDS as f64,
+            apply_ms: waiting as u32 * commands.ms_each,
+            is_backlogged: false,
+        }
     }
 
     fn is_saturated(&self) -> bool {

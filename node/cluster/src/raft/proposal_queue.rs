@@ -273,6 +273,11 @@ impl ProposalQueue {
         slots >= self.window.size().max(SATURATED_SLOTS_MIN)
     }
 
+    /// Whether more packs wait than one round trip carries.
+    pub fn is_backlogged(&self) -> bool {
+        self.queue.len() > self.window.size().max(SATURATED_SLOTS_MIN)
+    }
+
     /// Fill level, by commands or by bytes; 1: full.
     pub fn congestion(&self) -> f64 {
         let commands = self.commands as f64 / MAX_WAITING_COMMANDS as f64;

@@ -310,7 +310,11 @@ impl Propose for Proposer {
 
     fn load(&self) -> Load {
         let queue = self.0.queue.lock();
-        Load { fill: queue.congestion(), apply_ms: queue.apply_time.estimate_ms(queue.commands()) }
+        Load {
+            fill: queue.congestion(),
+            apply_ms: queue.apply_time.estimate_ms(queue.commands()),
+            is_backlogged: queue.is_backlogged(),
+        }
     }
 
     fn is_saturated(&self) -> bool {

@@ -179,4 +179,6 @@ pub struct Load {
     pub fill: f64,
     /// How long `apply` will take for it, judging by the recent commands.
     pub apply_ms: u32,
+    /// A new command would wait more than a round trip to be sent.
+    pub is_backlogged: bool,
 }

@@ -367,3 +367,16 @@ fn persisted_callbacks_run_once_and_never_after_the_pack_is_applied() {
     queue.applied(3, 3, now);
     assert!(queue.persisted(3, 3).is_empty());
 }
+
+#[test]
+fn a_backlog_is_reported_long_before_the_queue_fills() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    let mut push_packs = |count| {
+        (0..count).for_each(|_| assert!(queue.push(vec![0; 60_000], None, ignore()).is_ok()));
+        queue.next_packs(now);
+        queue.is_backlogged()
+    };
+    assert_eq!([push_packs(5), push_packs(5)], [false, true]);
+    assert!(queue.congestion() < 0.01);
+}
