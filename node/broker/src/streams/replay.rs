@@ -5,6 +5,8 @@
 //!
 //! A bounded read looks up its end first, and never listens. Notices take the same path as messages, which orders them.
 
+mod commit;
+
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,10 +15,9 @@ use std::time::Duration;
 use accounting::{Category, Class, Lane, MemoryAccount, Reservation};
 use mqtt::{Message, Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
-use state::limits::UNDER_PRESSURE;
 use state::{
-    Address, Body, Command, DropReason, End, Filled, Holes, Outcome, Place, ReadSpan, Record, Seek, Size,
-    Start, StreamCommand, StreamPage, reader_topic,
+    Body, DropReason, End, Filled, Holes, Place, ReadSpan, Record, Seek, Size, Start, StreamCommand,
+    reader_topic,
 };
 use tokio::sync::futures::Notified;
 use util::env;
@@ -30,7 +31,6 @@ use super::{Streams, declared};
 use crate::backlog::properties::stream_properties;
 use crate::backlog::reads::RECORD_OVERHEAD_BYTES;
 use crate::deliver::fanout::ids;
-use crate::pacer::Permit;
 
 /// What is read at a time for a client that gets its messages from this task.
 const PAGE: Size = Size { messages: 2048, bytes: 256 << 10 };
@@ -506,84 +506,6 @@ impl Replay {
         self.offset = page.records.get(sent).map_or(page.next, |(offset, _)| *offset);
         self.has_begun |= sent > 0 || page.records.is_empty();
         Step::Progress
-    }
-
-    /// What the page adds to a persistent session's queue: nothing at QoS 0.
-    fn entries(&self, page: &Page, options: SubOptions, id: u32) -> Vec<Filled> {
-        let feed = self.scanner.feed;
-        let entry = |(position, record): &(u64, Arc<Record>)| Filled {
-            offset: record.offset,
-            received_ms: record.received_ms,
-            qos: options.qos,
-            retain: record.message.retain && options.retain_as_published,
-            ids: ids(&id).to_vec(),
-            body: Body::Stored {
-                address: Address { feed, position: *position },
-                size_bytes: record.message.size_bytes() as u32,
-                expires_at_ms: record.message.expires_at_ms,
-            },
-        };
-        page.records.iter().filter(|_| self.is_queued(options.qos)).map(entry).collect()
-    }
-
-    /// Moves a persistent session's place to `offset`, and appends `entries` to its queue.
-    async fn commit(
-        &mut self,
-        entries: Vec<Filled>,
-        offset: u64,
-        command: fn(Box<StreamPage>) -> StreamCommand,
-    ) -> bool {
-        let Some((client, incarnation)) = self.reader.conn.claim() else { return false };
-        let (client, filter) = (client.clone(), self.reader.whole.clone());
-        let to = Place { feed: self.scanner.feed, offset, seek: self.bounded.span.map(Seek::Done) };
-        let _permit = match entries.len() {
-            0 => Permit::EXEMPT,
-            count => {
-                Box::pin(self.streams.backlogs.pacer.permit_page(self.reader.owner.clone(), count, 0)).await
-            }
-        };
-        // Memory may have become short while the page waited. It is read again, smaller.
-        if entries.len() as u64 > UNDER_PRESSURE.messages
-            && self.streams.node.state().cluster().pressure().memory
-        {
-            return false;
-        }
-        let read = StreamPage { client, incarnation, filter, from: self.committed, to, entries };
-        let applied = self.streams.node.log.propose_and_wait(Command::Stream(command(Box::new(read))));
-        let is_committed = applied.await.is_ok_and(|applied| applied.outcome == Outcome::Ok);
-        if is_committed {
-            self.committed = Some(to);
-        }
-        is_committed
-    }
-
-    /// Commits the offsets that a persistent session has passed since its last message. If it did not, retention would
-    /// overtake its place although it has read everything.
-    async fn checkpoint(&mut self) {
-        let Reader { conn, whole, .. } = &*self.reader;
-        let is_ahead =
-            self.committed.is_some_and(|place| place.feed == self.scanner.feed && place.offset < self.offset);
-        if is_ahead
-            && self.search.is_none()
-            && self.streams.node.may_acknowledge()
-            && self.streams.node.state().places().get(conn.client(), whole) == self.committed
-        {
-            self.commit(Vec::new(), self.offset, StreamCommand::Read).await;
-        }
-    }
-
-    /// The connection has ended. The command is void if the session has been resumed by then.
-    async fn last_checkpoint(&mut self) {
-        let inbox = self.reader.mailbox.lock().take_inbox();
-        if self.is_live && !inbox.has_overflowed {
-            let unsent = inbox.records.iter().find_map(|record| record.target(self.scanner.feed));
-            self.offset =
-                self.offset.max(inbox.complete_to.min(unsent.map_or(u64::MAX, |target| target.at.messages)));
-        }
-        drop(inbox);
-        let throttle = self.reader.throttle.clone();
-        let _permit = throttle.replays.acquire().await;
-        self.checkpoint().await;
     }
 
     /// Sends or queues a notice, and moves on to its offset.
