@@ -19,6 +19,12 @@ fn main() -> io::Result<()> {
     }
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit::find(&root, ARCHIVED_COMMIT).unwrap_or_default());
 
+    // Relocating an unoptimized binary takes longer than most commands, and the tests run thousands.
+    let is = |name: &str, value: &str| std::env::var(name).is_ok_and(|found| found == value);
+    if is("PROFILE", "debug") && is("TARGET", "x86_64-unknown-linux-gnu") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
+
     for source in manual::SOURCES {
         println!("cargo::rerun-if-changed=../docs/{source}");
     }
