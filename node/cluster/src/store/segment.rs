@@ -153,8 +153,18 @@ pub fn scan_bytes(
             format!("invalid record, but valid records of later writes follow at byte {}", at + offset);
         return Err(OpenError::damaged(path, at as u64, what));
     }
-    let dirty = bytes.len() < capacity as usize || rest.iter().any(|b| *b != 0);
+    let dirty = bytes.len() < capacity as usize || first_nonzero(rest).is_some();
     Ok((capacity, End::Open { at: at as u32, dirty }))
+}
+
+/// Skips whole pages with `memcmp`: most of an open segment is zeros.
+fn first_nonzero(bytes: &[u8]) -> Option<usize> {
+    static ZEROS: [u8; 4096] = [0; _];
+    let mut skipped = 0;
+    while *bytes.get(skipped)? == 0 && bytes[skipped..].starts_with(&ZEROS) {
+        skipped += ZEROS.len();
+    }
+    Some(skipped + bytes[skipped..].iter().position(|byte| *byte != 0)?)
 }
 
 /// Offset of the first valid record of one of these groups.
@@ -165,7 +175,7 @@ fn later_group(bytes: &[u8], number: u32, groups: &RangeInclusive<u64>) -> Optio
     let mut at = 0;
     while at + HEADER_LEN <= bytes.len() {
         // The kind is never 0, so zeros can be skipped.
-        let kind = bytes[at + 8..].iter().position(|b| *b != 0)?;
+        let kind = first_nonzero(&bytes[at + 8..])?;
         at += kind;
         let header = bytes.get(at..at + HEADER_LEN)?;
         if groups.contains(&record::claimed_group(header)) && record::parse(&bytes[at..], number).is_some() {
@@ -202,5 +212,15 @@ mod tests {
         assert_eq!(scan(&bytes).expect("an interrupted write").1, End::Open { at, dirty: true });
         put(&mut bytes, 102);
         assert!(scan(&bytes).is_err());
+    }
+
+    #[test]
+    fn a_nonzero_byte_is_found_at_and_around_page_boundaries() {
+        for len in [0, 1, 4_095, 4_096, 4_097, 8_192] {
+            let mut bytes = vec![0; len];
+            assert_eq!(first_nonzero(&bytes), None);
+            bytes.extend([1, 0]);
+            assert_eq!(first_nonzero(&bytes), Some(len));
+        }
     }
 }
