@@ -1,22 +1,23 @@
 //! The local side of the replicated log. `apply` changes the state. What that means for this node's clients
 //! is carried out in log order, after the state's lock is released.
 
-use crate::deliver::retained;
+mod entry;
+mod steps;
+
 use std::io;
 use std::sync::Arc;
 
 use cluster::raft::{Completeness, ErasureMark, Persisted, Replica, SnapshotView};
 use futures::future::{BoxFuture, FutureExt as _};
-use mqtt::sparkplug::Topic;
-use session::tap::event;
 use state::limits::ONLINE_MAX;
 use state::{
-    BirthPosition, Command, Contents, DelayedChange, DropReason, Effect, Epoch, JobResult, LogIndex, NodeId,
-    Outcome, Pack, PackError, State, StreamCommand, WorkCommand,
+    Command, Contents, DelayedChange, Effect, Epoch, JobResult, LogIndex, NodeId, Outcome, Pack, PackError,
+    State, StreamCommand, WorkCommand,
 };
 use util::env;
 
 use crate::Broker;
+use crate::deliver::retained;
 use crate::subscribe::index::Matches;
 use crate::subscribe::subscribers::Recipients;
 
@@ -25,98 +26,14 @@ pub struct Applier(pub Arc<Broker>);
 
 impl Replica for Applier {
     fn apply(&self, index: LogIndex, term: u64, pack: Pack) -> Result<Option<Vec<Outcome>>, PackError> {
-        let Broker { node, acl, observers, publisher, shared, dispatcher, connect, backlogs, .. } = &*self.0;
-        let is_recovering = self.0.is_recovering();
-        let mut effects = Vec::new();
-        let mut matches: Vec<Matches> = Vec::with_capacity(pack.commands.len());
-        let pack = node.state().reassemble(pack)?;
-        // A flow sees each message once: on the node that has proposed the cause.
-        let is_ours = || node.is_alive() && pack.origin == node.me;
-        let mut birth_revision;
-        let (outcomes, must_report_clocks) = {
-            let mut state = node.state_mut();
-            state.set_presence_tapped(is_ours() && observers.taps_presence());
-            let before = state.seen();
-            birth_revision = state.tracks_births().then(|| state.births().revision());
-            let outcomes = state.apply(index, term, &pack, &mut effects)?;
-            node.log.follow_feature_level(state.cluster());
-            backlogs.append(&effects);
-            backlogs.note_erasures(&state);
-            let seen = state.seen();
-            if seen.wills_published > before.wills_published {
-                publisher.note_wills(index);
-            }
-            let denied = seen.delayed_forbidden - before.delayed_forbidden;
-            if denied > 0 && !is_recovering && pack.origin == node.me {
-                node.drops.local("", DropReason::Denied, denied as usize, None);
-            }
-            if !is_recovering {
-                check_outdated(node.me, &effects)?;
-            }
-            node.clock.follow(&state);
-            self.0.admission.account(&state);
-            let has_reached_serving_level = node.update_serving_level(&state);
-            let has_learned_the_time = !is_recovering && node.update_clock_known(&state);
-            let must_report_clocks =
-                has_reached_serving_level || (has_learned_the_time && node.has_serving_level());
-            if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
-                acl.follow_change(&state);
-            }
-            if node.is_alive() {
-                // Who gets a logged message is decided under the lock that sets its retained value: a
-                // SUBSCRIBE sees the message either as a new or as a retained one.
-                let subscribers = self.0.index.read();
-                matches.extend(effects.iter().filter_map(|effect| match effect {
-                    Effect::Deliver { message, .. } => Some(subscribers.matches(&message.topic)),
-                    _ => None,
-                }));
-            }
-            (outcomes, must_report_clocks)
-        };
-        if is_recovering {
-            node.lease.applied(index, false);
-            return Ok(outcomes);
-        }
-        if must_report_clocks {
-            // The last report was paired with a clock that had not caught up.
-            node.report_wall_clock();
-        }
+        let pack = self.0.state().reassemble(pack)?;
         let _batch = session::WriteBatch::begin();
-        shared.request_confirmations(index, pack.origin, &effects);
-        dispatcher.offload_wakes(&mut effects);
-        let mut matches = matches.into_iter();
-        let is_ours = is_ours();
-        let mut routed = Vec::new();
-        let queued_events = is_ours.then(|| observers.delivery_reporter(event::MESSAGE_QUEUED)).flatten();
-        for mut effect in effects {
-            match &mut effect {
-                Effect::Routed { queues } => routed = std::mem::take(queues),
-                Effect::Births { revision } => birth_revision = Some(*revision),
-                Effect::Deliver { message, .. } => {
-                    if is_ours && let Some(tap) = observers.tap_for(&message.topic) {
-                        tap.published(
-                            &message.borrow(),
-                            node.clients.get(&message.publisher).as_deref(),
-                            &routed,
-                            birth_revision
-                                .filter(|_| Topic::parse(&message.topic).is_some())
-                                .map(BirthPosition::Revision),
-                        );
-                    }
-                    routed.clear();
-                    if let Some(reporter) = &queued_events {
-                        reporter.queued(node, message);
-                    }
-                }
-                _ => {}
-            }
-            self.carry_out(effect, pack.origin, &mut matches);
+        let outcomes = entry::apply(self, index, term, &pack)?;
+        let is_live = outcomes.is_some() && !self.0.is_recovering();
+        if is_live {
+            self.0.connect.flushes.applied(index, &pack);
         }
-        debug_assert!(matches.next().is_none(), "every match belongs to a delivery");
-        if outcomes.is_some() {
-            connect.flushes.applied(index, &pack);
-        }
-        node.lease.applied(index, outcomes.is_some() && pack.commands.iter().any(others_wait_for));
+        self.0.node.lease.applied(index, is_live && pack.commands.iter().any(others_wait_for));
         Ok(outcomes)
     }
 
@@ -290,7 +207,7 @@ impl Applier {
                     broker.begin_epoch();
                 }
             }
-            // `check_outdated` and `apply` handle them.
+            // `entry` handles them.
             Effect::Outdated { .. } | Effect::Routed { .. } | Effect::Births { .. } => {}
             Effect::Dropped(dropped) => local.drops.replicated(&dropped, origin == local.me),
             Effect::OverQuota { refusal, count } => {
@@ -390,16 +307,6 @@ impl Applier {
             }
         }
     }
-}
-
-/// # Errors
-/// This node is too old to take part, and has to stop.
-fn check_outdated(me: NodeId, effects: &[Effect]) -> Result<(), PackError> {
-    let outdated = effects.iter().find_map(|effect| match effect {
-        Effect::Outdated { node, understood, used } if *node == me => Some((*understood, *used)),
-        _ => None,
-    });
-    outdated.map_or(Ok(()), |(understood, used)| Err(PackError::Outdated { understood, used }))
 }
 
 /// Whether another node may be waiting for this command to be applied everywhere.

@@ -127,6 +127,7 @@ pub use jobs::{Assignment, JobId, Lease};
 pub use limits::DelayedLimit;
 pub use listing::{SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
 pub use machine::State;
+pub use machine::applying::Applying;
 pub use machine::holdings::Counts;
 pub use machine::tenant_registry::TenantItem;
 pub use memory::{

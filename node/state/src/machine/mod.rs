@@ -1,5 +1,6 @@
 //! The replicated state machine: accepts packs, and dispatches their commands to the parts of the state.
 
+pub(crate) mod applying;
 pub(crate) mod holdings;
 mod queries;
 mod restore;
@@ -7,6 +8,7 @@ pub(crate) mod tenant_registry;
 
 use std::sync::Arc;
 
+use self::applying::Applying;
 use crate::apply::backlog::BacklogHandler;
 use crate::apply::births::BirthHandler;
 use crate::apply::delayed::DelayedHandler;
@@ -26,10 +28,8 @@ use crate::context::Context;
 use crate::jobs::ids::IdSeed;
 use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
-use crate::release::check_released;
 use crate::routing::Routing;
 use crate::sessions::Sessions;
-use crate::sharing::SeededRandom;
 use crate::{
     Change, Cluster, Command, DateReport, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError,
     QueueMemory, Unchanged,
@@ -102,49 +102,9 @@ impl State {
         pack: &Pack,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Vec<Outcome>>, PackError> {
-        let mut nodes = NodeHandler { cluster: &mut self.cluster, effects };
-        let Some(epoch_id) = nodes.accept(pack) else { return Ok(None) };
-        let first_effect = effects.len();
-        // A publish to an online session has two: its delivery and a wake-up.
-        effects.reserve(2 * pack.commands.len());
-        let mut cx = Context {
-            index,
-            term,
-            origin: pack.origin,
-            epoch_id,
-            limits: self.cluster.nodes.limits(pack.origin),
-            when_full: self.cluster.when_full(),
-            sharing: self.cluster.nodes.sharing(pack.origin),
-            effects: std::mem::take(effects),
-            position: 0,
-            replay_visits: 0,
-            random: SeededRandom::default(),
-        };
-        let mut outcomes = Vec::with_capacity(pack.commands.len());
-        let applied = pack.commands.iter().enumerate().try_for_each(|(position, command)| {
-            // A pack may end its own origin's epoch; later commands in it are then void.
-            if self.cluster.nodes.up(epoch_id) != Some((pack.origin, pack.epoch)) {
-                outcomes.push(Outcome::Stale);
-                return Ok(());
-            }
-            cx.position = position;
-            cx.random = SeededRandom::of_command(index, position);
-            self.command_or_chunk(command, &mut cx).map(|outcome| outcomes.push(outcome))
-        });
-        *effects = cx.effects;
-        applied?;
-        check_released(self.cluster.feature_level)?;
-        if let Some(by_ms) = self.cluster.settle_clock() {
-            self.queues.set_clock(&self.cluster);
-            effects.push(Effect::ClockAdvanced { by_ms });
-        }
-        if !self.routing.work_queues.is_empty() && self.cluster.issues_fencing_tokens() {
-            self.issue_fencing_tokens(&mut effects[first_effect..]);
-        }
-        if cfg!(debug_assertions) {
-            self.check_invariants();
-        }
-        Ok(Some(outcomes))
+        let Some(mut applying) = Applying::begin(self, index, term, pack, effects) else { return Ok(None) };
+        applying.advance(self, effects, || false)?;
+        applying.finish(self, effects).map(Some)
     }
 
     fn issue_fencing_tokens(&mut self, effects: &mut [Effect]) {

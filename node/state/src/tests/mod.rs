@@ -173,7 +173,15 @@ impl Rig {
             self.state.apply(self.index, TERM, &pack, &mut self.effects).expect("commands that are known");
         if let Some(twin) = &mut self.twin {
             let mut effects = Vec::new();
-            assert_eq!(twin.apply(self.index, TERM, &pack, &mut effects).as_ref(), Ok(&outcomes));
+            // Replicas must also agree if one of them ends a slice after every command.
+            let sliced =
+                crate::Applying::begin(twin, self.index, TERM, &pack, &mut effects).map(|mut applying| {
+                    for _ in &pack.commands {
+                        applying.advance(twin, &mut effects, || true).expect("a known command");
+                    }
+                    applying.finish(twin, &mut effects).expect("a released level")
+                });
+            assert_eq!(sliced, outcomes);
             assert_eq!(effects, self.effects, "replicas diverge at {pack:?}");
         }
         for effect in &self.effects {
