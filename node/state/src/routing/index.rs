@@ -299,7 +299,7 @@ impl<'a> Matches<'a> {
 
     /// The copies of `publisher`'s message for active sessions, ordered by client id; without shared subscriptions.
     pub(crate) fn hits(&self, publisher: &str) -> Vec<Hit<'a>> {
-        hits(self.sessions().map(Subscribers::active), publisher)
+        hits(self.sessions().filter(|all| all.active_len() > 0).map(Subscribers::active), publisher)
     }
 
     /// The filters whose feeds take `publisher`'s message, if they are followed and it is published at QoS 1 or 2, each

@@ -15,6 +15,7 @@ use crate::subscription::Sub;
 pub(crate) enum Subscribers {
     #[default]
     None,
+    /// Its flags say whether it is [parked](Many::parked).
     One(Arc<str>, Sub),
     Many(Box<Many>),
 }
@@ -70,7 +71,8 @@ impl Subscribers {
     /// All of them, in the order of client ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Sub)> {
         let parked = if let Self::Many(many) = self { Some(many.parked.iter()) } else { None };
-        let (mut active, mut parked) = (self.active().peekable(), parked.into_iter().flatten().peekable());
+        let parked = self.sole(true).into_iter().chain(parked.into_iter().flatten());
+        let (mut active, mut parked) = (self.active().peekable(), parked.peekable());
         std::iter::from_fn(move || match (active.peek(), parked.peek()) {
             (Some(a), Some(p)) if p.0 < a.0 => parked.next(),
             (Some(_), _) => active.next(),
@@ -80,12 +82,21 @@ impl Subscribers {
 
     /// Those that a publish has to visit, in the order of client ids.
     pub(crate) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &Sub)> {
-        let (one, many) = match self {
-            Self::None => (None, None),
-            Self::One(client, sub) => (Some((client, sub)), None),
-            Self::Many(many) => (None, Some(many.subs.iter())),
-        };
-        one.into_iter().chain(many.into_iter().flatten())
+        let many = if let Self::Many(many) = self { Some(many.subs.iter()) } else { None };
+        self.sole(false).into_iter().chain(many.into_iter().flatten())
+    }
+
+    #[inline]
+    fn sole(&self, is_parked: bool) -> Option<(&Arc<str>, &Sub)> {
+        match self {
+            Self::One(client, sub) if sub.options.flags.is_parked() == is_parked => Some((client, sub)),
+            _ => None,
+        }
+    }
+
+    fn one(client: Arc<str>, mut sub: Sub, is_parked: bool) -> Self {
+        sub.options.flags.set_parked(is_parked);
+        Self::One(client, sub)
     }
 
     /// The active ones whose client ids follow `client`.
@@ -94,7 +105,7 @@ impl Subscribers {
         client: &str,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Sub)> + use<'a> {
         let (one, many) = match self {
-            Self::One(only, sub) if **only > *client => (Some((only, sub)), None),
+            Self::One(only, _) if **only > *client => (self.sole(false), None),
             Self::Many(many) => (
                 None,
                 Some(
@@ -110,7 +121,11 @@ impl Subscribers {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.active_len() + if let Self::Many(many) = self { many.parked.len() } else { 0 }
+        match self {
+            Self::None => 0,
+            Self::One(..) => 1,
+            Self::Many(many) => many.subs.len() + many.parked.len(),
+        }
     }
 
     /// Estimated memory. It does not depend on which sessions are parked.
@@ -132,7 +147,11 @@ impl Subscribers {
     }
 
     pub(crate) fn set_parked(&mut self, client: &str, is_parked: bool) {
-        let Self::Many(many) = self else { return };
+        let many = match self {
+            Self::One(only, sub) if **only == *client => return sub.options.flags.set_parked(is_parked),
+            Self::Many(many) => many,
+            _ => return,
+        };
         let Many { subs, parked, .. } = &mut **many;
         let (from, to) = if is_parked { (subs, parked) } else { (parked, subs) };
         if let Some((client, sub)) = from.remove(client) {
@@ -143,7 +162,7 @@ impl Subscribers {
     pub(crate) fn active_len(&self) -> usize {
         match self {
             Self::None => 0,
-            Self::One(..) => 1,
+            Self::One(_, sub) => usize::from(!sub.options.flags.is_parked()),
             Self::Many(many) => many.subs.len(),
         }
     }
@@ -153,11 +172,13 @@ impl Subscribers {
             Self::Many(many) => many.insert(Arc::clone(client), sub, is_parked),
             Self::One(only, old) if *only != *client => {
                 let mut many = Many::default();
-                many.insert(Arc::clone(only), *old, false);
+                let was_parked = old.options.flags.is_parked();
+                old.options.flags.set_parked(false);
+                many.insert(Arc::clone(only), *old, was_parked);
                 many.insert(Arc::clone(client), sub, is_parked);
                 *self = Self::Many(Box::new(many));
             }
-            _ => *self = Self::One(Arc::clone(client), sub),
+            _ => *self = Self::one(Arc::clone(client), sub, is_parked),
         }
     }
 
@@ -171,7 +192,7 @@ impl Subscribers {
                 let first = many.subs.0.items().chain(many.parked.0.items()).next();
                 if let Some((only, sub)) = first.filter(|_| many.subs.len() + many.parked.len() == 1).cloned()
                 {
-                    *self = Self::One(only, sub);
+                    *self = Self::one(only, sub, many.parked.len() == 1);
                 }
             }
             _ => {}
@@ -267,4 +288,41 @@ pub(crate) fn per_session(mut hits: Vec<Hit<'_>>) -> Vec<Hit<'_>> {
         same
     });
     hits
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::StoredOptions;
+
+    proptest! {
+        #[test]
+        fn exactly_the_unparked_are_visited_however_many_subscribe(
+            steps in prop::collection::vec((0..3u8, 0..3u8, any::<bool>()), 0..30),
+        ) {
+            let (mut subscribers, mut model) = (Subscribers::None, BTreeMap::new());
+            for (kind, client, is_parked) in steps {
+                let client: Arc<str> = client.to_string().into();
+                if kind == 0 {
+                    subscribers.insert(&client, Sub { options: StoredOptions::default(), id: 0 }, is_parked);
+                    model.insert(client, is_parked);
+                } else if kind == 1 {
+                    subscribers.set_parked(&client, is_parked);
+                    model.entry(client).and_modify(|old| *old = is_parked);
+                } else {
+                    subscribers.remove(&client);
+                    model.remove(&client);
+                }
+                let active = || model.keys().filter(|client| !model[*client]);
+                prop_assert!(subscribers.iter().map(|(client, _)| client).eq(model.keys()));
+                prop_assert!(subscribers.active().map(|(client, _)| client).eq(active()));
+                prop_assert!(subscribers.after("").map(|(client, _)| client).eq(active()));
+                prop_assert_eq!((subscribers.len(), subscribers.active_len()), (model.len(), active().count()));
+            }
+        }
+    }
 }

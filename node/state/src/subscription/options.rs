@@ -66,6 +66,7 @@ const MAKER: u8 = 0b000_1100;
 const PER_IDENTIFIER: u8 = 0b001_0000;
 const QUEUE_ALIAS: u8 = 0b010_0000;
 const SUSPENDED: u8 = 0b100_0000;
+const PARKED: u8 = 0b1000_0000;
 
 impl SubscriptionFlags {
     /// Retain Handling 0, made by the client, and [`Overlap::Merged`].
@@ -116,6 +117,16 @@ impl SubscriptionFlags {
 
     pub(crate) fn set_suspended(&mut self, is_suspended: bool) {
         self.set(SUSPENDED, u8::from(is_suspended));
+    }
+
+    /// Set only in the topic index, whose entry for a sole subscriber has no other spare bit.
+    #[inline]
+    pub(crate) fn is_parked(self) -> bool {
+        self.get(PARKED) != 0
+    }
+
+    pub(crate) fn set_parked(&mut self, is_parked: bool) {
+        self.set(PARKED, u8::from(is_parked));
     }
 
     #[inline]

@@ -87,7 +87,7 @@ impl FanOut<'_> {
                 continue;
             }
             debug_assert!(sessions.session(client).is_some(), "{client:?} is indexed without a session");
-            // The only subscriber of a filter is a hit even if it is parked. A snapshot in progress need not copy it.
+            // A snapshot in progress need not copy a session that is about to be parked.
             let Some(session) = sessions.unparked_mut(client) else { continue };
             let owner = session.owner().and_then(|owner| cluster.nodes.up(owner));
             session.queue_retained_of(message, retained, client, queues, &mut qcx);
