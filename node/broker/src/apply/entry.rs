@@ -78,6 +78,9 @@ impl Entry<'_> {
 
     fn apply_slice(&mut self) -> Result<(), PackError> {
         let Broker { node, observers, admission, .. } = self.broker;
+        // Under the read lock, which gives the event loops their turn.
+        let remaining = self.applying.as_ref().map_or(&self.pack.commands[..], Applying::remaining);
+        node.state().prefetch(&remaining[..remaining.len().min(SLICE_COMMANDS)]);
         let mut state = node.state_mut();
         let (before, first_effect) = (state.seen(), self.effects.len());
         if self.applying.is_none() {

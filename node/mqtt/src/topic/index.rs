@@ -85,11 +85,11 @@ impl<V, F: Borrow<str> + Hash + Eq + for<'a> From<&'a str>> Index<V, F> {
         })
     }
 
-    /// Speeds up the insertion of these filters into a large index; see [`util::linear::Buckets::prefetch`].
+    /// Speeds up the lookup or insertion of these filters in a large index; see [`util::linear::Buckets::prefetch`].
     pub fn prefetch(&self, filters: &[&str]) {
         let (wild, exact): (Vec<&str>, Vec<&str>) = filters.iter().partition(|filter| has_wildcard(filter));
-        // Most filters are new, so their text need not be compared.
-        self.exact.prefetch(exact.into_iter(), |_| 0);
+        // Loads the entry, but not its text: a new filter is compared with none.
+        self.exact.prefetch(exact.into_iter(), |filter| filter.borrow().as_ptr().addr());
         self.wild.prefetch(&wild);
     }
 

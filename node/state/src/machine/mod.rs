@@ -2,6 +2,7 @@
 
 pub(crate) mod applying;
 pub(crate) mod holdings;
+mod prefetch;
 mod queries;
 mod restore;
 pub(crate) mod tenant_registry;

@@ -169,6 +169,10 @@ impl Sessions {
         }
     }
 
+    pub(crate) fn prefetch(&self, clients: &[&str]) {
+        self.claims.prefetch(clients.iter().copied());
+    }
+
     /// As [`Self::session_mut`], unless a publish has nothing to do for the session.
     #[inline]
     pub(crate) fn unparked_mut(&mut self, client: &str) -> Option<&mut Session> {
