@@ -7,19 +7,16 @@ use std::sync::Arc;
 use state::{Address, FeedId, Record};
 
 use crate::disk::Order;
-use crate::topics::{TopicKey, topic_keys};
+use crate::topics::TopicKey;
+use crate::unwritten::{Arena, Content, Keys, Unwritten};
 
-/// About what a frame takes besides its message, for each feed.
-const FRAME_OVERHEAD: u64 = 32;
-/// The memory of a record and its message besides their contents, and of each feed's entries in the buffer.
-const RECORD_MEMORY: u64 = 288;
-const TARGET_MEMORY: u64 = 80;
 /// Bounds how long a reader holds the buffer's lock, for which `apply` waits, while it updates the index.
 pub(crate) const UNINDEXED_TARGETS_MAX: usize = 32_768;
 
 #[derive(Default)]
 pub(crate) struct Buffer {
-    records: VecDeque<Arc<Record>>,
+    records: VecDeque<Unwritten>,
+    arena: Arena,
     /// Built on demand: most records of an offline consumer are flushed before anything reads them.
     index: BufferIndex,
     /// How many of the oldest `records` are in the index.
@@ -33,19 +30,8 @@ pub(crate) struct Buffer {
 /// The newest buffered record of each address.
 #[derive(Default)]
 pub(crate) struct BufferIndex {
-    by_address: BTreeMap<Address, Arc<Record>>,
+    by_address: BTreeMap<Address, Content>,
     by_topic: BTreeSet<TopicKey>,
-}
-
-/// About what a record takes in a file.
-pub(crate) fn weight(record: &Record) -> u64 {
-    record.message.size_bytes() as u64 + FRAME_OVERHEAD * record.targets.len() as u64
-}
-
-/// About what a record takes in memory. The allocator's size classes add a sixteenth on average.
-pub(crate) fn footprint(record: &Record) -> u64 {
-    let bytes = record.message.size_bytes() as u64;
-    bytes + bytes / 16 + RECORD_MEMORY + TARGET_MEMORY * record.targets.len() as u64
 }
 
 impl Buffer {
@@ -61,10 +47,15 @@ impl Buffer {
         self.memory_bytes
     }
 
-    pub(crate) fn push(&mut self, record: Arc<Record>) {
-        self.bytes += weight(&record);
-        self.memory_bytes += footprint(&record);
-        self.unindexed_targets += record.targets.len();
+    pub(crate) fn push(&mut self, record: &Arc<Record>) {
+        let record = self.arena.encode(record);
+        self.add(record);
+    }
+
+    fn add(&mut self, record: Unwritten) {
+        self.bytes += record.weight;
+        self.memory_bytes += record.footprint();
+        self.unindexed_targets += record.keys.addresses.len();
         self.records.push_back(record);
         while self.unindexed_targets > UNINDEXED_TARGETS_MAX {
             self.index_next();
@@ -83,52 +74,56 @@ impl Buffer {
         let record = &self.records[self.indexed];
         self.index.insert(record);
         self.indexed += 1;
-        self.unindexed_targets -= record.targets.len();
+        self.unindexed_targets -= record.keys.addresses.len();
     }
 
     /// The oldest records after the first `skipped`, up to the one that reaches `bytes`.
-    pub(crate) fn oldest(&self, skipped: usize, bytes: u64) -> Vec<Arc<Record>> {
-        take_bytes(self.records.range(skipped..), bytes)
+    pub(crate) fn oldest(&self, skipped: usize, bytes: u64) -> Vec<Unwritten> {
+        take_bytes(self.records.range(skipped..), bytes, |record| record.weight)
     }
 
     pub(crate) fn remove_oldest(&mut self, count: usize) {
-        for _ in 0..count {
-            let Some(record) = self.records.pop_front() else { return };
-            self.forget(&record, self.indexed > 0);
+        for record in self.records.drain(..count.min(self.records.len())) {
+            self.bytes -= record.weight;
+            self.memory_bytes -= record.footprint();
+            if self.indexed > 0 {
+                self.indexed -= 1;
+                self.index.remove(&record);
+            } else {
+                self.unindexed_targets -= record.keys.addresses.len();
+            }
+        }
+        let usual = self.records.len() + count;
+        if self.records.capacity() > 4 * usual {
+            self.records.shrink_to(2 * usual);
         }
     }
 
-    pub(crate) fn retain(&mut self, keep: impl Fn(&Record) -> bool) {
-        let indexed = self.indexed;
-        for (at, record) in std::mem::take(&mut self.records).into_iter().enumerate() {
-            if keep(&record) { self.records.push_back(record) } else { self.forget(&record, at < indexed) }
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Keys) -> bool) {
+        if self.records.iter().all(|record| keep(&record.keys)) {
+            return;
         }
-    }
-
-    fn forget(&mut self, record: &Arc<Record>, is_indexed: bool) {
-        self.bytes -= weight(record);
-        self.memory_bytes -= footprint(record);
-        if is_indexed {
-            self.indexed -= 1;
-            self.index.remove(record);
-        } else {
-            self.unindexed_targets -= record.targets.len();
+        for mut record in std::mem::take(self).records.into_iter().filter(|record| keep(&record.keys)) {
+            self.arena.relocate(&mut record);
+            self.add(record);
         }
     }
 }
 
 impl BufferIndex {
-    fn insert(&mut self, record: &Arc<Record>) {
-        self.by_address.extend(record.targets.iter().map(|target| (target.address(), Arc::clone(record))));
-        self.by_topic.extend(topic_keys(record));
+    fn insert(&mut self, Unwritten { keys, content, .. }: &Unwritten) {
+        for address in &keys.addresses {
+            self.by_address.insert(*address, content.clone());
+            self.by_topic.extend(keys.topic_key(address));
+        }
     }
 
-    fn remove(&mut self, record: &Arc<Record>) {
-        for target in &record.targets {
+    fn remove(&mut self, Unwritten { keys, content, .. }: &Unwritten) {
+        for address in &keys.addresses {
             // A later record with the same address stays readable.
-            if self.by_address.get(&target.address()).is_some_and(|newest| Arc::ptr_eq(newest, record)) {
-                self.by_address.remove(&target.address());
-                if let Some(key) = topic_keys(record).find(|(feed, ..)| *feed == target.feed) {
+            if self.by_address.get(address).is_some_and(|newest| newest.is(content)) {
+                self.by_address.remove(address);
+                if let Some(key) = keys.topic_key(address) {
                     self.by_topic.remove(&key);
                 }
             }
@@ -140,19 +135,20 @@ impl BufferIndex {
     }
 
     /// Consecutive records from the start of `positions`, up to the one that reaches `bytes`.
-    pub(crate) fn read(&self, feed: FeedId, positions: Range<u64>, bytes: u64) -> Vec<Arc<Record>> {
+    pub(crate) fn read(&self, feed: FeedId, positions: Range<u64>, bytes: u64) -> Vec<Content> {
         let found = self.by_address.range(Address { feed, position: positions.start }..);
         let consecutive = positions
             .zip(found)
             .take_while(|(position, (at, _))| **at == Address { feed, position: *position });
-        take_bytes(consecutive.map(|(_, (_, record))| record), bytes)
+        take_bytes(consecutive.map(|(_, (_, record))| record), bytes, Content::bytes)
     }
 
     /// As [`Self::read`], for positions that need not be consecutive.
-    pub(crate) fn read_each(&self, feed: FeedId, positions: &[u64], bytes: u64) -> Vec<Arc<Record>> {
+    pub(crate) fn read_each(&self, feed: FeedId, positions: &[u64], bytes: u64) -> Vec<Content> {
         take_bytes(
             positions.iter().map_while(|&position| self.by_address.get(&Address { feed, position })),
             bytes,
+            Content::bytes,
         )
     }
 
@@ -177,14 +173,18 @@ impl BufferIndex {
 }
 
 /// At least one.
-fn take_bytes<'a>(records: impl Iterator<Item = &'a Arc<Record>>, bytes: u64) -> Vec<Arc<Record>> {
+fn take_bytes<'a, T: Clone + 'a>(
+    records: impl Iterator<Item = &'a T>,
+    bytes: u64,
+    size: impl Fn(&T) -> u64,
+) -> Vec<T> {
     let (mut taken, mut sum) = (Vec::new(), 0);
     for record in records {
-        taken.push(Arc::clone(record));
-        sum += weight(record);
+        taken.push(record);
+        sum += size(record);
         if sum >= bytes {
             break;
         }
     }
-    taken
+    taken.into_iter().cloned().collect()
 }

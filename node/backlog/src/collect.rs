@@ -11,11 +11,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use state::{Address, FeedId, Needed, Record};
 
 use crate::MessageStore;
-use crate::buffer::{footprint, weight};
 use crate::disk::FileId;
 use crate::format::{self, damaged};
 use crate::index::{BUCKET_LEN, FileInfo, Run};
 use crate::sweep::Sweep;
+use crate::unwritten::{Keys, footprint, weight};
 use crate::usage::Charge;
 
 /// Files below an eighth of the usual size are merged once there are this many.
@@ -170,7 +170,7 @@ impl MessageStore {
         let (files, ids, mut live_bytes, index) = {
             let mut next_file = self.writer.lock();
             if !is_paused {
-                let is_needed = |record: &Record| record.targets.iter().any(|t| needed.contains(t.address()));
+                let is_needed = |keys: &Keys| keys.addresses.iter().any(|address| needed.contains(*address));
                 self.change_buffer(|buffer| {
                     buffer.retain(|r| r.offset >= needed.next_offset || is_needed(r))
                 });

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use state::{FeedId, Record};
 
 use crate::MessageStore;
-use crate::buffer::weight;
 use crate::disk::FileId;
-use crate::format::{self, FILE_HEADER};
+use crate::format::FILE_HEADER;
 use crate::index::{FileEntries, FileInfo};
 use crate::store::is_damage;
+use crate::unwritten::Unwritten;
 use crate::usage::Charge;
 
 /// The most files in a batch. Its index update alone takes six syncs, however large it is.
@@ -90,6 +90,7 @@ impl MessageStore {
         records: &[Arc<Record>],
         next_file: &mut FileId,
     ) -> io::Result<()> {
+        let records = &Vec::from_iter(records.iter().cloned().map(Unwritten::shared))[..];
         let bytes = total_weight(records);
         let _memory = Charge::new(&self.usage.working, bytes + total_slots(records) as u64 * SLOT_MEMORY);
         let unfinished = Charge::new(&self.usage.unfinished, bytes);
@@ -101,7 +102,7 @@ impl MessageStore {
     /// Encodes one file at a time.
     fn create_files<'a>(
         &self,
-        contents: impl Iterator<Item = (FileId, &'a [Arc<Record>])>,
+        contents: impl Iterator<Item = (FileId, &'a [Unwritten])>,
     ) -> io::Result<Vec<(FileId, FileEntries)>> {
         let mut files = Vec::new();
         let written = self.disk.write_all(&mut contents.map(|(file, records)| {
@@ -138,38 +139,38 @@ impl MessageStore {
     }
 }
 
-fn total_weight(records: &[Arc<Record>]) -> u64 {
-    records.iter().map(|record| weight(record)).sum()
+fn total_weight(records: &[Unwritten]) -> u64 {
+    records.iter().map(|record| record.weight).sum()
 }
 
-fn total_slots(records: &[Arc<Record>]) -> usize {
-    records.iter().map(|record| record.targets.len()).sum()
+fn total_slots(records: &[Unwritten]) -> usize {
+    records.iter().map(|record| record.keys.addresses.len()).sum()
 }
 
 /// Groups the records by feed, so that a consumer reads one extent per file. Feeds that share a record stay interleaved:
 /// every feed keeps its order, on which sequential reads and the precedence of the newest copy depend.
-fn clustered(records: &[Arc<Record>]) -> Vec<(Option<FeedId>, &Record)> {
+fn clustered(records: &[Unwritten]) -> Vec<(Option<FeedId>, &Unwritten)> {
     let mut shared = BTreeSet::new();
-    for record in records.iter().filter(|record| record.targets.len() > 1) {
-        shared.extend(record.targets.iter().map(|target| target.feed));
+    for record in records.iter().filter(|record| record.keys.addresses.len() > 1) {
+        shared.extend(record.keys.addresses.iter().map(|address| address.feed));
     }
-    let group = |record: &Record| {
-        record.targets.first().map(|target| target.feed).filter(|feed| !shared.contains(feed))
+    let group = |record: &Unwritten| {
+        record.keys.addresses.first().map(|address| address.feed).filter(|feed| !shared.contains(feed))
     };
-    let mut grouped: Vec<_> = records.iter().map(|record| (group(record), &**record)).collect();
+    let mut grouped: Vec<_> = records.iter().map(|record| (group(record), record)).collect();
     grouped.sort_by_key(|(group, _)| *group);
     grouped
 }
 
-fn encode(records: &[Arc<Record>]) -> io::Result<(Vec<u8>, FileEntries)> {
+fn encode(records: &[Unwritten]) -> io::Result<(Vec<u8>, FileEntries)> {
     // Growing by doubling would leave twice the file's size to the allocator.
     let estimate = total_weight(records) as usize;
     let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
     bytes.extend_from_slice(&FILE_HEADER);
     for (_, record) in clustered(records) {
         let at = bytes.len();
-        format::encode(record, &mut bytes)?;
-        entries.add(record, at, bytes.len() - at);
+        record.content.write_frame(&mut bytes)?;
+        entries.add(&record.keys, at, bytes.len() - at);
     }
     entries.info.bytes = bytes.len() as u64;
     Ok((bytes, entries))

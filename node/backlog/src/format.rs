@@ -12,7 +12,7 @@ use std::ops::Range;
 use state::{Annotation, Record};
 
 pub(crate) const FILE_HEADER: [u8; 8] = *b"RKRYMSG\x01";
-const FRAME_HEADER_LEN: usize = 8;
+pub(crate) const FRAME_HEADER_LEN: usize = 8;
 
 fn checksum(len: [u8; 4], body: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&len), body).to_le_bytes()
@@ -31,7 +31,28 @@ pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
     if let Some(annotation) = &record.annotation {
         postcard::to_io(annotation, &mut *to).map_err(io::Error::other)?;
     }
-    let (header, body) = to[start..].split_at_mut(FRAME_HEADER_LEN);
+    fill_header(&mut to[start..])
+}
+
+/// The body of a record's frame, unless it exceeds `scratch`.
+pub(crate) fn encode_body<'a>(record: &Record, scratch: &'a mut [u8]) -> Option<&'a [u8]> {
+    let mut len = postcard::to_slice(record, scratch).ok()?.len();
+    if let Some(annotation) = &record.annotation {
+        len += postcard::to_slice(annotation, &mut scratch[len..]).ok()?.len();
+    }
+    Some(&scratch[..len])
+}
+
+/// Appends the frame with this body.
+pub(crate) fn frame_body(body: &[u8], to: &mut Vec<u8>) -> io::Result<()> {
+    let start = to.len();
+    to.extend_from_slice(&[0; FRAME_HEADER_LEN]);
+    to.extend_from_slice(body);
+    fill_header(&mut to[start..])
+}
+
+fn fill_header(frame: &mut [u8]) -> io::Result<()> {
+    let (header, body) = frame.split_at_mut(FRAME_HEADER_LEN);
     let len = u32::try_from(body.len()).map_err(io::Error::other)?.to_le_bytes();
     header[..4].copy_from_slice(&len);
     header[4..].copy_from_slice(&checksum(len, body));
@@ -52,6 +73,10 @@ pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
     if header[4..] != checksum([header[0], header[1], header[2], header[3]], body) {
         return Err(damaged("stored message checksum mismatch"));
     }
+    decode_body(body)
+}
+
+pub(crate) fn decode_body(body: &[u8]) -> io::Result<Record> {
     let malformed = |error| damaged(&format!("a stored message is malformed: {error}"));
     let (mut record, rest) = postcard::take_from_bytes::<Record>(body).map_err(malformed)?;
     if !rest.is_empty() {

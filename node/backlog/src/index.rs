@@ -15,11 +15,12 @@ use std::io;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use state::{Address, FeedId, Offset, Record};
+use state::{Address, FeedId, Offset};
 
 use crate::disk::{Disk, FileId, Order, Pair};
 use crate::format::{self, FILE_HEADER, damaged};
-use crate::topics::{index_key, topic_keys};
+use crate::topics::index_key;
+use crate::unwritten::Keys;
 
 const NEXT_FILE: u8 = 0;
 pub(crate) const FILE: u8 = 1;
@@ -92,23 +93,23 @@ impl FileEntries {
             (content.len() as u64, !content.starts_with(&FILE_HEADER));
         for (frame, record) in format::frames(content) {
             match record {
-                Ok(record) => entries.add(&record, frame.start, frame.len()),
+                Ok(record) => entries.add(&Keys::of(&record), frame.start, frame.len()),
                 Err(_) => entries.info.is_damaged = true,
             }
         }
         entries
     }
 
-    pub(crate) fn add(&mut self, record: &Record, at: usize, len: usize) {
-        self.info.max_offset = self.info.max_offset.max(record.offset);
-        let (at, len, sharers) = (at as u32, len as u32, record.targets.len() as u32);
-        for Address { feed, position } in record.targets.iter().map(|target| target.address()) {
+    pub(crate) fn add(&mut self, keys: &Keys, at: usize, len: usize) {
+        self.info.max_offset = self.info.max_offset.max(keys.offset);
+        let (at, len, sharers) = (at as u32, len as u32, keys.addresses.len() as u32);
+        for address @ &Address { feed, position } in &keys.addresses {
             let slot = Slot { position: (position % BUCKET_LEN) as u8, at, len, sharers };
             self.runs.entry((feed, position / BUCKET_LEN)).or_default().push(slot);
+            self.topics
+                .extend(keys.topic_key(address).map(|key| (index_key(key), Slot { position: 0, ..slot })));
             self.info.slots += 1;
         }
-        self.topics
-            .extend(topic_keys(record).map(|key| (index_key(key), Slot { position: 0, at, len, sharers })));
     }
 }
 

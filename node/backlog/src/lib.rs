@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! store     `MessageStore`: appends and reads;  buffer: records that are not in a file yet;  flush: writes them
+//! unwritten one such record, encoded
 //! usage     disk and memory usage, and backpressure
 //! collect   deletes and compacts files;  sweep: does the same for the index
 //! verify    finds missing and damaged records
@@ -31,6 +32,7 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod unwritten;
 mod usage;
 mod verify;
 

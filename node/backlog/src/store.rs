@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use state::{Address, FeedId, Needed, Record, RecordSource};
 use tracing::warn;
 
-use crate::buffer::{Buffer, weight};
+use crate::buffer::Buffer;
 use crate::collect::Progress;
 use crate::directory::Directory;
 use crate::disk::{Disk, FileId};
@@ -19,6 +19,7 @@ use crate::format::{self, damaged};
 use crate::index::{BUCKET_LEN, FileInfo, Index, Slot};
 use crate::memory::MemoryVolume;
 use crate::recover::Faults;
+use crate::unwritten::Content;
 use crate::usage::{Backpressure, Usage};
 
 /// The size of a file, and of the write buffer. It bounds the store's memory: small records take several times as much
@@ -196,8 +197,17 @@ impl MessageStore {
     /// Adds a record, which can be read at once. It replaces any earlier one with its address, so the log can be
     /// replayed. Does not block.
     pub fn append(&self, record: Arc<Record>) {
-        self.usage.appended.fetch_add(weight(&record), Ordering::Relaxed);
-        self.change_buffer(|buffer| buffer.push(record));
+        self.append_all(&mut [record].iter());
+    }
+
+    /// As [`Self::append`] for each, under one lock.
+    pub fn append_all(&self, records: &mut dyn Iterator<Item = &Arc<Record>>) {
+        let Some(first) = records.next() else { return };
+        self.change_buffer(|buffer| {
+            let before = buffer.bytes();
+            std::iter::once(first).chain(records).for_each(|record| buffer.push(record));
+            self.usage.appended.fetch_add(buffer.bytes() - before, Ordering::Relaxed);
+        });
     }
 
     /// Releases the directory. Later writes fail.
@@ -313,7 +323,7 @@ impl MessageStore {
             (index.read(feed, positions.clone(), max_bytes), index.next_position(address))
         };
         if !buffered.is_empty() {
-            return Ok(buffered);
+            return buffered.into_iter().map(Content::into_record).collect();
         }
         // A buffered record replaces its copy in a file.
         let end = positions.end.min(next_buffered.unwrap_or(u64::MAX));
@@ -341,7 +351,7 @@ impl MessageStore {
             (index.read_each(feed, positions, max_bytes), index.next_position(address).unwrap_or(u64::MAX))
         };
         if !buffered.is_empty() {
-            return Ok(buffered);
+            return buffered.into_iter().map(Content::into_record).collect();
         }
         let read =
             || self.read_from_files(address, later.iter().copied().take_while(|at| *at < end), max_bytes);

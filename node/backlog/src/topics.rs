@@ -12,7 +12,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use state::{Address, BY_TOPIC, FeedId, Record};
+use state::{Address, FeedId, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::MessageStore;
@@ -29,10 +29,8 @@ const CONCURRENT_READS_MAX: usize = 16;
 /// A feed, the hash of a topic, and a position.
 pub(crate) type TopicKey = (FeedId, u64, u64);
 
-/// One for each stream that has the record.
-pub(crate) fn topic_keys(record: &Record) -> impl Iterator<Item = TopicKey> {
-    let of_streams = record.targets.iter().filter(|target| target.feed & BY_TOPIC != 0);
-    of_streams.map(|target| (target.feed, xxh3_64(record.message.topic.as_bytes()), target.at.messages))
+pub(crate) fn topic_hash(topic: &str) -> u64 {
+    xxh3_64(topic.as_bytes())
 }
 
 pub(crate) fn index_key((feed, hash, position): TopicKey) -> Vec<u8> {
@@ -78,7 +76,7 @@ impl MessageStore {
             if order == Order::Ascending { positions.start } else { positions.end - 1 } / SEGMENT_LEN;
         let mut searched =
             positions.start.max(segment * SEGMENT_LEN)..positions.end.min((segment + 1) * SEGMENT_LEN);
-        let hash = xxh3_64(topic.as_bytes());
+        let hash = topic_hash(topic);
         // The buffer first: a flush indexes its file before it removes the records.
         let buffered = self.buffer.lock().index().with_topic(feed, hash, searched.clone(), order, max);
         let bound = |position| key(TOPIC, &[feed, segment, hash, position]);

@@ -34,6 +34,23 @@ fn records_are_read_from_the_buffer_and_from_files_across_buckets_and_restarts()
 }
 
 #[test]
+fn records_around_the_size_that_is_encoded_early_are_stored_whole() {
+    let store = MessageStore::default();
+    let annotated = |at| {
+        let record = record_at(at, &[(1, at)], &"x".repeat(1_950 + at as usize));
+        let annotation = Some(Box::new(state::Annotation { timestamp_ms: u64::MAX, failure: None }));
+        Arc::new(Record { annotation, ..Record::clone(&record) })
+    };
+    let records: Vec<_> = (0..120).map(annotated).collect();
+    store.append_all(&mut records.iter());
+    assert_eq!([&records[0], &records[119]].map(Arc::strong_count), [1, 2], "only large ones are shared");
+    for place in ["in the buffer", "in a file"] {
+        assert!(read_all(&store, 1, 0..120).expect("records") == records, "{place}");
+        store.flush().expect("a flush");
+    }
+}
+
+#[test]
 fn a_read_is_bounded_by_bytes_but_has_at_least_one_record() {
     let store = MessageStore::default();
     append(&store, 0..100);
@@ -193,20 +210,21 @@ proptest! {
                     let feeds = if n == 0 && kind == 0 { UNINDEXED_TARGETS_MAX as u64 / 2 + 1 } else { 1 };
                     let places: Vec<_> = (0..feeds).map(|feed| (feed, n)).collect();
                     model.push_back(record_at(offset, &places, ""));
-                    buffer.push(model[model.len() - 1].clone());
+                    buffer.push(&model[model.len() - 1]);
                 }
                 4 => {
                     buffer.remove_oldest(n as usize / 4);
                     model.drain(..model.len().min(n as usize / 4));
                 }
                 5 => {
-                    buffer.retain(|record| record.targets[0].at.messages != n);
+                    buffer.retain(|keys| keys.addresses[0].position != n);
                     model.retain(|record| record.targets[0].at.messages != n);
                 }
                 _ => {
                     let newest: BTreeMap<_, _> = model.iter().map(|r| (r.targets[0].at.messages, r.offset)).collect();
                     for position in 0..12 {
-                        let found = buffer.index().read_each(0, &[position], 0).pop().map(|r| r.offset);
+                        let found = buffer.index().read_each(0, &[position], 0).pop();
+                        let found = found.map(|content| content.into_record().expect("a record").offset);
                         prop_assert_eq!(found, newest.get(&position).copied());
                     }
                 }

@@ -193,11 +193,10 @@ impl Backlogs {
     #[inline]
     pub(crate) fn append(&self, effects: &[Effect]) {
         let before = self.store.disk_bytes();
-        for effect in effects {
-            if let Effect::Store(record) = effect {
-                self.store.append(record.clone());
-            }
-        }
+        self.store.append_all(&mut effects.iter().filter_map(|effect| match effect {
+            Effect::Store(record) => Some(record),
+            _ => None,
+        }));
         if self.store.is_flush_due() {
             self.flusher.due.notify_one();
         }
