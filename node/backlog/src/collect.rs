@@ -82,7 +82,7 @@ impl OpenPins {
 pub(crate) struct Progress {
     pass: Option<Pass>,
     /// Outlives the passes, which may replace each other faster than it completes.
-    sweep: Sweep,
+    pub sweep: Sweep,
 }
 
 struct Pass {

@@ -8,6 +8,9 @@ pub type FileId = u64;
 /// A key and its value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
+/// A key and its new value; `None` removes it.
+pub(crate) type Change = (Vec<u8>, Option<Vec<u8>>);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     Ascending,
@@ -81,8 +84,8 @@ pub(crate) trait Disk: Send + Sync {
     /// Up to `limit` pairs of the index with keys in `from..to`.
     fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>>;
 
-    /// Changes the index atomically. The keys ascend; `None` removes one.
-    fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()>;
+    /// Changes the index atomically. The keys ascend.
+    fn update(&self, changes: Vec<Change>) -> io::Result<()>;
 
     /// Makes no system call, but may wait for an update.
     fn index_size(&self) -> IndexSize {

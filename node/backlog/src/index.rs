@@ -3,32 +3,49 @@
 //! ```text
 //! 0                          → the next file id
 //! 1 │ file                   → `FileInfo`
-//! 2 │ feed │ bucket │ file   → the `Slot`s of that file in the bucket
+//! 2 │ …                      → see `migrate`
 //! 3 │ …                      → see `topics`
+//! 4 │ group │ bucket │ hash  → a page: the `Run`s of some files in that cell
 //! ```
 //!
-//! A bucket is 128 consecutive positions of a feed. All copies of a record are found by one scan, so files may overlap
-//! freely, and entries of a deleted file can be removed later.
+//! A bucket is 128 consecutive positions of a feed, and a cell is that bucket of 32 consecutive feeds. All copies of a record
+//! are found by one scan, so files may overlap freely, and entries of a deleted file can be removed later.
+
+mod migrate;
+mod page;
+mod table;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use state::{Address, FeedId, Offset};
 
-use crate::disk::{Disk, FileId, Order, Pair};
+pub(crate) use self::migrate::migrate;
+use self::page::Cell;
+pub(crate) use self::page::prune;
+use self::table::{Merge, Row, Table};
+use crate::disk::{Change, Disk, FileId, Order};
 use crate::format::{self, FILE_HEADER, damaged};
 use crate::topics::index_key;
 use crate::unwritten::Keys;
 
 const NEXT_FILE: u8 = 0;
 pub(crate) const FILE: u8 = 1;
-pub(crate) const RUN: u8 = 2;
 pub(crate) const TOPIC: u8 = 3;
+pub(crate) const PAGE: u8 = 4;
 pub(crate) const BUCKET_LEN: u64 = 128;
-/// Keys that are read or removed at a time.
-pub(crate) const PAGE: usize = 4096;
+/// Keys with small values that are read at a time; and pages, which have up to some 50 kB.
+pub(crate) const SCAN_KEYS: usize = 4096;
+pub(crate) const SCAN_PAGES: usize = 64;
+/// A file is *scattered* if it would need a page for less than this much of a full file.
+const FILE_BYTES_PER_PAGE: u64 = 8 << 10;
+/// Bounds what a start reads again after a crash, and the tables that a lookup searches.
+const DEFERRED_FILES_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileInfo {
@@ -51,7 +68,7 @@ impl FileInfo {
 }
 
 /// One copy of a record, for one of its feeds.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slot {
     /// The position in the bucket.
     pub position: u8,
@@ -63,12 +80,12 @@ pub(crate) struct Slot {
 }
 
 /// The slots of one file in one bucket.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub feed: FeedId,
     pub bucket: u64,
     pub file: FileId,
-    pub slots: Vec<Slot>,
+    pub slots: SmallVec<[Slot; 1]>,
 }
 
 impl Run {
@@ -81,7 +98,7 @@ impl Run {
 #[derive(Default)]
 pub(crate) struct FileEntries {
     pub info: FileInfo,
-    runs: BTreeMap<(FeedId, u64), Vec<Slot>>,
+    rows: Vec<Row>,
     topics: BTreeMap<Vec<u8>, Slot>,
 }
 
@@ -103,9 +120,9 @@ impl FileEntries {
     pub(crate) fn add(&mut self, keys: &Keys, at: usize, len: usize) {
         self.info.max_offset = self.info.max_offset.max(keys.offset);
         let (at, len, sharers) = (at as u32, len as u32, keys.addresses.len() as u32);
-        for address @ &Address { feed, position } in &keys.addresses {
-            let slot = Slot { position: (position % BUCKET_LEN) as u8, at, len, sharers };
-            self.runs.entry((feed, position / BUCKET_LEN)).or_default().push(slot);
+        for address in &keys.addresses {
+            let slot = Slot { position: (address.position % BUCKET_LEN) as u8, at, len, sharers };
+            self.rows.push(Row { address: *address, slot });
             self.topics
                 .extend(keys.topic_key(address).map(|key| (index_key(key), Slot { position: 0, ..slot })));
             self.info.slots += 1;
@@ -113,93 +130,157 @@ impl FileEntries {
     }
 }
 
+/// The tables of scattered files, which wait to share their pages. Readers must copy this before they scan the disk: a
+/// table is removed only after its pages are written.
+pub(crate) type Deferred = Mutex<Vec<Arc<Table>>>;
+
 #[derive(Clone, Copy)]
-pub(crate) struct Index<'a>(pub &'a dyn Disk);
+pub(crate) struct Index<'a> {
+    pub disk: &'a dyn Disk,
+    pub deferred: &'a Deferred,
+    pub deferred_bytes_max: u64,
+    pub file_bytes: u64,
+}
 
 impl Index<'_> {
     /// Ids are not reused, since entries of a deleted file may remain.
     pub(crate) fn next_file(self) -> io::Result<FileId> {
-        self.0
+        self.disk
             .scan(&[NEXT_FILE], &[FILE], Order::Ascending, 1)?
             .first()
             .map_or(Ok(0), |(_, value)| decode(value))
     }
 
     pub(crate) fn files(self) -> io::Result<BTreeMap<FileId, FileInfo>> {
-        let pairs = self.0.scan(&[FILE], &[RUN], Order::Ascending, usize::MAX)?;
+        let pairs = self.disk.scan(&[FILE], &[FILE + 1], Order::Ascending, usize::MAX)?;
         pairs.iter().map(|(key, value)| Ok((parts::<1>(key)?[0], decode(value)?))).collect()
     }
 
-    /// Adds these files in one update. Their ids ascend.
+    /// Adds all of these files or none. Their ids ascend. The caller holds the store's writer lock.
     pub(crate) fn insert(self, files: Vec<(FileId, FileEntries)>, next_file: FileId) -> io::Result<()> {
-        let mut changes = vec![(vec![NEXT_FILE], encode(&next_file)?)];
-        // The newest first: the sort is stable, and the first of equal topic keys stays.
-        for (file, entries) in files.into_iter().rev() {
-            changes.push((key(FILE, &[file]), encode(&entries.info)?));
-            for ((feed, bucket), slots) in entries.runs {
-                changes.push((key(RUN, &[feed, bucket, file]), encode(&slots)?));
-            }
-            for (key, slot) in entries.topics {
+        let (mut changes, mut tables) = (Vec::new(), Vec::new());
+        // The newest first, because the first of equal topic keys stays.
+        for (file, FileEntries { info, rows, topics }) in files.into_iter().rev() {
+            tables.push(Arc::new(Table::new(file, info, rows)));
+            for (key, slot) in topics {
                 changes.push((key, encode(&(file, slot))?));
             }
         }
-        changes.sort_by(|a, b| a.0.cmp(&b.0));
-        changes.dedup_by(|a, b| a.0 == b.0);
-        self.0.update(changes)
+        let is_scattered =
+            tables.iter().any(|table| table.cells() as u64 > 1 + self.file_bytes / FILE_BYTES_PER_PAGE);
+        let mut earlier = self.deferred.lock().clone();
+        earlier.retain(|old| tables.iter().all(|new| new.file != old.file));
+        tables.append(&mut earlier);
+        let has_room = tables.len() < DEFERRED_FILES_MAX
+            && tables.iter().map(|table| table.memory_bytes()).sum::<u64>() < self.deferred_bytes_max;
+        if !(is_scattered && has_room) {
+            add_pages(&std::mem::take(&mut tables), &mut changes)?;
+        }
+        if !changes.is_empty() {
+            changes.push((vec![NEXT_FILE], encode(&next_file)?));
+        }
+        self.update(changes)?;
+        *self.deferred.lock() = tables;
+        Ok(())
+    }
+
+    /// Writes the deferred tables. The caller holds the store's writer lock.
+    pub(crate) fn write_deferred(self, next_file: FileId) -> io::Result<()> {
+        self.insert(Vec::new(), next_file)
     }
 
     pub(crate) fn remove_files(self, files: &[FileId]) -> io::Result<()> {
-        self.remove(files.iter().map(|file| key(FILE, &[*file])).collect())
+        self.update(files.iter().map(|file| (key(FILE, &[*file]), None)).collect())
     }
 
-    pub(crate) fn remove(self, mut keys: Vec<Vec<u8>>) -> io::Result<()> {
-        if keys.is_empty() {
-            return Ok(());
-        }
-        keys.sort_unstable();
-        self.0.update(keys.into_iter().map(|key| (key, None)).collect())
+    /// Atomic. Of several changes of a key, the first counts.
+    pub(crate) fn update(self, mut changes: Vec<Change>) -> io::Result<()> {
+        changes.sort_by(|a, b| a.0.cmp(&b.0));
+        changes.dedup_by(|a, b| a.0 == b.0);
+        if changes.is_empty() { Ok(()) } else { self.disk.update(changes) }
     }
 
     /// The runs of the bucket with this address, oldest file first.
-    pub(crate) fn bucket(self, Address { feed, position }: Address) -> io::Result<Vec<Run>> {
-        let bucket = position / BUCKET_LEN;
-        self.0
-            .scan(&key(RUN, &[feed, bucket]), &key(RUN, &[feed, bucket + 1]), Order::Ascending, usize::MAX)?
-            .iter()
-            .map(run)
-            .collect()
+    pub(crate) fn bucket(self, address: Address) -> io::Result<Vec<Run>> {
+        let (cell, tables, mut runs) = (Cell::of(address), self.deferred.lock().clone(), Vec::new());
+        for (_, page) in
+            self.disk.scan(&cell.key_prefix(), &cell.next().key_prefix(), Order::Ascending, usize::MAX)?
+        {
+            cell.read(&page, Some(address.feed), &mut runs)?;
+        }
+        Merge::new(&tables).starting_at(cell).take(cell, Some(address.feed), &mut runs);
+        normalize(&mut runs);
+        Ok(runs)
     }
 
-    /// The first position of the feed's next bucket after that of `address` that has any entry.
-    pub(crate) fn next_bucket(self, Address { feed, position }: Address) -> io::Result<Option<u64>> {
-        let pairs = self.0.scan(
-            &key(RUN, &[feed, position / BUCKET_LEN + 1]),
-            &key(RUN, &[feed, u64::MAX]),
-            Order::Ascending,
-            1,
-        )?;
-        pairs.first().map(|pair| Ok(run(pair)?.bucket * BUCKET_LEN)).transpose()
+    /// The first position of the feed's next bucket after that of `address` that may have an entry.
+    pub(crate) fn next_bucket(self, address: Address) -> io::Result<Option<u64>> {
+        let (from, tables) = (Cell::of(address).next(), self.deferred.lock().clone());
+        let end = Cell { bucket: u64::MAX, ..from };
+        let pairs = self.disk.scan(&from.key_prefix(), &end.key_prefix(), Order::Ascending, 1)?;
+        let written = pairs.first().map(|(key, _)| Cell::of_key(key)).transpose()?;
+        let deferred = Merge::new(&tables).starting_at(from).peek().filter(|cell| *cell < end);
+        Ok(written.into_iter().chain(deferred).min().map(|cell| cell.bucket * BUCKET_LEN))
     }
 
     /// Visits the runs of every bucket, oldest file first.
     pub(crate) fn for_each_bucket(self, mut visit: impl FnMut(&[Run]) -> io::Result<()>) -> io::Result<()> {
-        let (mut from, mut bucket) = (vec![RUN], Vec::<Run>::new());
-        loop {
-            let pairs = self.0.scan(&from, &[RUN + 1], Order::Ascending, PAGE)?;
-            for pair in &pairs {
-                let run = run(pair)?;
-                if bucket.last().is_some_and(|last| (last.feed, last.bucket) != (run.feed, run.bucket)) {
-                    visit(&bucket)?;
-                    bucket.clear();
-                }
-                bucket.push(run);
+        let tables = self.deferred.lock().clone();
+        let (mut deferred, mut runs) = (Merge::new(&tables), Vec::new());
+        let mut pages = self.pages();
+        let mut next = pages.next().transpose()?;
+        while let Some(cell) = next.iter().map(|(cell, _)| *cell).chain(deferred.peek()).min() {
+            while let Some((_, page)) = next.take_if(|(of, _)| *of == cell) {
+                cell.read(&page, None, &mut runs)?;
+                next = pages.next().transpose()?;
             }
-            match pairs.last() {
-                Some((last, _)) if pairs.len() == PAGE => from = [last.as_slice(), &[0]].concat(),
-                _ => return visit(&bucket),
-            }
+            deferred.take(cell, None, &mut runs);
+            normalize(&mut runs);
+            runs.chunk_by(|a, b| a.feed == b.feed).try_for_each(&mut visit)?;
+            runs.clear();
         }
+        Ok(())
     }
+
+    fn pages(self) -> impl Iterator<Item = io::Result<(Cell, Vec<u8>)>> {
+        let (mut from, mut scanned) = (Some(vec![PAGE]), Vec::new().into_iter());
+        std::iter::from_fn(move || {
+            if scanned.len() == 0 {
+                let pairs = match self.disk.scan(&from.take()?, &[PAGE + 1], Order::Ascending, SCAN_PAGES) {
+                    Ok(pairs) => pairs,
+                    Err(error) => return Some(Err(error)),
+                };
+                from = pairs.get(SCAN_PAGES - 1).map(|(last, _)| after(last));
+                scanned = pairs.into_iter();
+            }
+            scanned.next().map(|(key, page)| Ok((Cell::of_key(&key)?, page)))
+        })
+    }
+}
+
+fn add_pages(tables: &[Arc<Table>], changes: &mut Vec<Change>) -> io::Result<()> {
+    for table in tables {
+        changes.push((key(FILE, &[table.file]), encode(&table.info)?));
+    }
+    let (mut merge, mut runs) = (Merge::new(tables), Vec::new());
+    while let Some(cell) = merge.peek() {
+        merge.take(cell, None, &mut runs);
+        changes.push(cell.page(&runs));
+        runs.clear();
+    }
+    Ok(())
+}
+
+/// Orders the runs of a cell. A run is found twice while its table is being written, and if its file was indexed again.
+/// If that file has changed, the surplus slots cause a rebuild.
+fn normalize(runs: &mut Vec<Run>) {
+    runs.sort_by_key(|run| (run.feed, run.file));
+    runs.dedup();
+}
+
+/// The least key above this one.
+pub(crate) fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }
 
 pub(crate) fn key(kind: u8, parts: &[u64]) -> Vec<u8> {
@@ -210,11 +291,6 @@ pub(crate) fn parts<const N: usize>(key: &[u8]) -> io::Result<[u64; N]> {
     let (chunks, _) = key.get(1..).unwrap_or_default().as_chunks::<8>();
     let chunks: &[[u8; 8]; N] = chunks.try_into().map_err(|_| damaged("malformed index key"))?;
     Ok(chunks.map(u64::from_be_bytes))
-}
-
-fn run((key, value): &Pair) -> io::Result<Run> {
-    let [feed, bucket, file] = parts(key)?;
-    Ok(Run { feed, bucket, file, slots: decode(value)? })
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Option<Vec<u8>>> {

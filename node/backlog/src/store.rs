@@ -16,7 +16,7 @@ use crate::collect::Progress;
 use crate::directory::Directory;
 use crate::disk::{Disk, FileId};
 use crate::format::{self, damaged};
-use crate::index::{BUCKET_LEN, FileInfo, Index, Slot};
+use crate::index::{BUCKET_LEN, Deferred, FileInfo, Index, Slot, migrate};
 use crate::memory::MemoryVolume;
 use crate::recover::Faults;
 use crate::unwritten::Content;
@@ -34,6 +34,7 @@ pub struct MessageStore {
     pub(crate) file_bytes: u64,
     pub(crate) buffer: Mutex<Buffer>,
     pub(crate) files: Mutex<BTreeMap<FileId, FileInfo>>,
+    pub(crate) deferred: Deferred,
     pub(crate) usage: Usage,
     pub(crate) backpressure: Backpressure,
     /// The next file id. It is held while a file is written, so that ids give the order of writes, and a flush waits
@@ -104,6 +105,7 @@ impl MessageStore {
             file_bytes,
             buffer: Mutex::default(),
             files: Mutex::default(),
+            deferred: Mutex::default(),
             usage: Usage::default(),
             backpressure: Backpressure::default(),
             writer: Mutex::new(0),
@@ -121,8 +123,12 @@ impl MessageStore {
     }
 
     pub(crate) fn load(self) -> io::Result<Self> {
+        let migrated = migrate(self.index());
+        if matches!(migrated, Ok(true)) {
+            self.maintenance.lock().sweep.note_tombstones();
+        }
         let mut next_file = self.writer.lock();
-        if let Err(error) = self.load_files(&mut next_file) {
+        if let Err(error) = migrated.and_then(|_| self.load_files(&mut next_file)) {
             self.rebuild_index(&mut next_file, &error)?;
         }
         drop(next_file);
@@ -160,13 +166,19 @@ impl MessageStore {
         self.is_index_damaged.store(true, Ordering::Relaxed);
         self.suspect();
         self.check_write(self.disk.reset_index())?;
+        self.deferred.lock().clear();
         self.load_files(next_file)?;
         self.is_index_damaged.store(false, Ordering::Relaxed);
         Ok(())
     }
 
     pub(crate) fn index(&self) -> Index<'_> {
-        Index(&*self.disk)
+        Index {
+            disk: &*self.disk,
+            deferred: &self.deferred,
+            deferred_bytes_max: self.deferred_bytes_max(),
+            file_bytes: self.file_bytes,
+        }
     }
 
     pub(crate) fn register(&self, file: FileId, info: FileInfo) {
@@ -178,6 +190,7 @@ impl MessageStore {
     pub(crate) fn unregister(&self, file: FileId) {
         let old = self.files.lock().remove(&file);
         self.faults.lock().files.remove(&file);
+        self.deferred.lock().retain(|table| table.file != file);
         self.usage.in_files.fetch_sub(old.map_or(0, |old| old.bytes), Ordering::Relaxed);
     }
 
@@ -212,7 +225,9 @@ impl MessageStore {
 
     /// Releases the directory. Later writes fail.
     pub fn close(&self) {
-        let _writer = self.writer.lock();
+        let next_file = self.writer.lock();
+        // If it fails, the next start reads their files instead.
+        drop(self.index().write_deferred(*next_file));
         self.disk.close();
     }
 

@@ -6,12 +6,12 @@ use state::{Address, FeedId, Needed};
 
 use crate::MessageStore;
 use crate::collect::Compaction;
-use crate::disk::{FileId, Order};
-use crate::index::{FILE, PAGE, RUN, Slot, TOPIC, decode, key, parts};
+use crate::disk::{Change, FileId, Order};
+use crate::index::{FILE, PAGE, SCAN_KEYS, SCAN_PAGES, Slot, TOPIC, after, decode, key, parts, prune};
 use crate::topics::SEGMENT_LEN;
 
-/// The pages that a step reads.
-const STEP_PAGES: usize = 16;
+/// About what a step reads.
+const STEP_BYTES: usize = 2 << 20;
 /// A sweep costs several syncs, so it needs at least one stale slot for this many bytes of a full file.
 const FILE_BYTES_PER_STALE_SLOT: u64 = 1024;
 
@@ -36,10 +36,20 @@ impl Sweep {
         self.stale += slots;
     }
 
+    pub(crate) fn note_tombstones(&mut self) {
+        self.is_compacting = true;
+    }
+
     /// The slots of deleted files that may still take space.
     pub(crate) fn stale_slots(&self) -> u64 {
         self.sweeping + self.stale
     }
+}
+
+#[derive(Default)]
+struct Step {
+    read_bytes: usize,
+    changes: Vec<Change>,
 }
 
 impl MessageStore {
@@ -58,13 +68,12 @@ impl MessageStore {
         if sweep.cursor.is_none() && (!sweep.is_compacting || sweep.stale > sweep.sweeping) {
             (sweep.cursor, sweep.sweeping, sweep.stale) = (Some(vec![FILE]), sweep.stale, 0);
         }
-        let (mut cursor, mut stale) = (sweep.cursor.clone(), Vec::new());
-        for _ in 0..STEP_PAGES {
-            let Some(from) = cursor else { break };
-            cursor = self.check_index(self.find_stale(&from, needed, files_end, &mut stale))?;
+        let (mut cursor, mut step) = (sweep.cursor.clone(), Step::default());
+        while let Some(from) = cursor.take_if(|_| step.read_bytes < STEP_BYTES) {
+            cursor = self.check_index(self.find_stale(&from, needed, files_end, &mut step))?;
         }
-        let has_removed = !stale.is_empty();
-        self.index().remove(stale)?;
+        let has_removed = !step.changes.is_empty();
+        self.index().update(step.changes)?;
         sweep.cursor = cursor;
         sweep.is_compacting |= has_removed;
         if sweep.cursor.is_none() {
@@ -76,23 +85,28 @@ impl MessageStore {
         Ok(())
     }
 
-    /// Adds the stale keys of the page at `from`, and returns where the next one begins.
+    /// Adds the changes for one scan from `from`, and returns where the next one begins.
     fn find_stale(
         &self,
         from: &[u8],
         needed: &Needed,
         files_end: FileId,
-        stale: &mut Vec<Vec<u8>>,
+        step: &mut Step,
     ) -> io::Result<Option<Vec<u8>>> {
-        let pairs = self.disk.scan(from, &[TOPIC + 1], Order::Ascending, PAGE)?;
+        let (end, limit) = if from[0] < PAGE { (PAGE, SCAN_KEYS) } else { (PAGE + 1, SCAN_PAGES) };
+        let pairs = self.disk.scan(from, &[end], Order::Ascending, limit)?;
         let mut next =
-            pairs.last().filter(|_| pairs.len() == PAGE).map(|(last, _)| [last, &[0][..]].concat());
+            pairs.get(limit - 1).map(|(last, _)| after(last)).or_else(|| (end == PAGE).then(|| vec![PAGE]));
         // After the scan: a file is registered before it is indexed.
         let is_deleted = |file: FileId| file < files_end && !self.files.lock().contains_key(&file);
         for (entry, value) in pairs {
+            step.read_bytes += entry.len() + value.len();
             let is_stale = match entry.first() {
                 Some(&FILE) => is_deleted(parts::<1>(&entry)?[0]),
-                Some(&RUN) => is_deleted(parts::<3>(&entry)?[2]),
+                Some(&PAGE) => {
+                    step.changes.extend(prune(entry, &value, is_deleted)?);
+                    continue;
+                }
                 _ => {
                     let [feed, segment, _, position] = parts(&entry)?;
                     if oldest_position(needed, feed).is_some_and(|oldest| segment > oldest / SEGMENT_LEN) {
@@ -105,7 +119,7 @@ impl MessageStore {
                         && is_deleted(decode::<(FileId, Slot)>(&value)?.0)
                 }
             };
-            stale.extend(is_stale.then_some(entry));
+            step.changes.extend(is_stale.then_some((entry, None)));
         }
         Ok(next)
     }

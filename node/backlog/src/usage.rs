@@ -97,7 +97,8 @@ impl MessageStore {
         let index = self.disk.index_size();
         let files = self.files.lock().len() as u64;
         self.usage.in_index.store(index.table_bytes + index.other_bytes, Relaxed);
-        self.usage.table_memory.store(index.memory_bytes + files * FILE_MEMORY, Relaxed);
+        let deferred: u64 = self.deferred.lock().iter().map(|table| table.memory_bytes()).sum();
+        self.usage.table_memory.store(index.memory_bytes + deferred + files * FILE_MEMORY, Relaxed);
     }
 
     /// Scales the write buffer to the node's memory limit; 0: none.
@@ -179,6 +180,11 @@ impl MessageStore {
 
     fn memory_limit(&self) -> u64 {
         Some(self.backpressure.memory_limit.load(Relaxed)).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
+    }
+
+    /// The memory for index entries that wait to share their pages.
+    pub(crate) fn deferred_bytes_max(&self) -> u64 {
+        (self.memory_limit() / 64).min(4 * self.file_bytes)
     }
 
     fn overrun_memory(&self) -> u64 {

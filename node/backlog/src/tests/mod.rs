@@ -2,6 +2,7 @@
 
 mod collecting;
 mod directory;
+mod fleet;
 mod reading;
 mod recovering;
 mod repairing;
