@@ -28,6 +28,7 @@ mod dashboard;
 mod database_auth;
 mod dedup;
 mod delayed;
+mod delayed_ack;
 mod delivery_events;
 mod destructive;
 mod disk_erasure;

@@ -15,6 +15,7 @@ mod loops;
 mod mailbox;
 mod pipe;
 pub mod proxy;
+mod quick_ack;
 mod refused;
 mod server;
 mod slot;

@@ -22,6 +22,7 @@ use super::half_open::HalfOpen;
 use super::listener::{Listener, ListenerOptions};
 use super::listener_limits::AcceptLimiter;
 use super::mailbox::{Mailbox, ToLoop};
+use super::quick_ack::QuickAcks;
 use super::refused::Refused;
 use super::slot::{Buffers, Progress, Reading, Setup, Slot};
 use super::slots::Slots;
@@ -77,6 +78,7 @@ pub(super) struct Loop {
     /// Threads that take the steps of TLS handshakes, shared by all loops.
     shakers: Arc<Workers<Step>>,
     buffers: Buffers,
+    quick_acks: QuickAcks,
     reads: usize,
     unsampled_reads: usize,
     began: Instant,
@@ -131,6 +133,7 @@ impl Loop {
                 plain: Vec::new(),
                 is_memory_short: false,
             },
+            quick_acks: QuickAcks::default(),
             reads: 0,
             unsampled_reads: 0,
             began: env::now(),
@@ -185,6 +188,7 @@ impl Loop {
                 }
             }
             self.flush();
+            self.quick_acks.send();
             self.mailbox.drift.turn_ends();
         }
         self.close_remaining();
@@ -333,6 +337,9 @@ impl Loop {
         }
         slot.inbound.set_hurried(is_hurried);
         let progress = slot.read(&mut self.buffers, now_ms);
+        if matches!(progress, Progress::Drained | Progress::Step(_)) {
+            self.quick_acks.note_read(slot, now_ms);
+        }
         self.reads += 1;
         self.unsampled_reads += 1;
         if self.unsampled_reads >= READS_PER_SAMPLE {

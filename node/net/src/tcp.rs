@@ -12,6 +12,7 @@ use session::{Context, Durability, Limits, Transport};
 use super::listener::ListenerOptions;
 use super::listener_limits::ListenerLimits;
 use super::mailbox::{Mailbox, ToLoop};
+use super::quick_ack::AckState;
 use super::sockets::TcpStream;
 use super::tls::TenantDomain;
 
@@ -71,6 +72,7 @@ pub(super) struct TcpTransport {
     address: Option<SocketAddrV4>,
     /// Whether it counts as a client of its listener.
     is_client: AtomicBool,
+    pub(super) ack: AckState,
 }
 
 impl TcpTransport {
@@ -79,7 +81,14 @@ impl TcpTransport {
             SocketAddr::V4(address) => Some(address),
             SocketAddr::V6(_) => None,
         };
-        Arc::new(Self { stream, token, entrance, address, is_client: AtomicBool::new(false) })
+        Arc::new(Self {
+            stream,
+            token,
+            entrance,
+            address,
+            is_client: AtomicBool::new(false),
+            ack: AckState::default(),
+        })
     }
 
     /// The client was accepted, and counts for its listener.
@@ -97,7 +106,13 @@ impl TcpTransport {
     }
 
     pub fn read(&self, buf: &mut [u8]) -> io::Result<usize> {
-        (&self.stream).read(buf)
+        (&self.stream).read(buf).inspect(|_| self.ack.note_read())
+    }
+
+    /// Has the kernel send a pending ACK now. A failure only delays it.
+    pub fn acknowledge(&self) {
+        #[cfg(all(target_os = "linux", not(feature = "in-memory")))]
+        let _ = socket2::SockRef::from(&self.stream).set_tcp_quickack(true);
     }
 
     /// Whether the client has closed its side and there is nothing left to read.
@@ -121,6 +136,7 @@ pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
 
 impl Transport for TcpTransport {
     fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.ack.note_write();
         (&self.stream).write(bytes)
     }
 

@@ -6,6 +6,7 @@ mod connecting;
 mod partial;
 mod publishing;
 mod quota;
+mod requests;
 mod subscribing;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use self::aliases::Aliases;
 use self::authentication::{Authentication, TOO_EARLY};
 use self::partial::Partial;
 use self::publishing::Pace;
+use self::requests::Requests;
 use self::subscribing::{subscribe_to, unsubscribe_from};
 use super::deliver::ClientAck;
 use super::{Cause, Conn, Ended, Event, Metric, PacketKind, Reason, admission};
@@ -90,8 +92,7 @@ pub struct Inbound {
     expires_at_once: bool,
     /// `Service::connect` was called and `Service::ended` was not.
     known: bool,
-    /// A persistent session's SUBSCRIBE or UNSUBSCRIBE may be unanswered.
-    subscribing: bool,
+    requests: Requests,
     /// A time-out began after the last [`Inbound::check`].
     unchecked: bool,
     hurried: bool,
@@ -139,7 +140,7 @@ impl Inbound {
             slowed: false,
             expires_at_once: true,
             known: false,
-            subscribing: false,
+            requests: Requests::default(),
             unchecked: false,
             hurried: false,
         }
@@ -159,6 +160,11 @@ impl Inbound {
     pub fn begin_turn(&mut self) {
         let share = if self.hurried { HURRIED_BUDGET } else { TURN_BUDGET };
         self.budget = share.min(self.budget + share);
+        self.requests.begin_turn();
+    }
+
+    pub fn requests(&self) -> Requests {
+        self.requests
     }
 
     /// A hurried turn takes a few cheap packets, and [yields](Flow::Yield) before an expensive one. The front end must
@@ -418,11 +424,11 @@ impl Inbound {
                 self.fail(conn, mqtt::NO_CONNECT, batch);
                 break;
             }
-            if self.subscribing && mqtt::is_publish(rest[0]) {
+            if self.requests.is_subscribing() && mqtt::is_publish(rest[0]) {
                 // A subscription takes effect when it is applied from the log, for the client's own messages
                 // too. A client that subscribes and publishes at once expects its own message.
-                self.subscribing = conn.backpressure().wait_for_subscriptions();
-                self.stalled = self.subscribing;
+                self.stalled = conn.backpressure().wait_for_subscriptions();
+                self.requests.set_subscribing(self.stalled);
                 if self.stalled {
                     break;
                 }
@@ -513,6 +519,7 @@ impl Inbound {
             self.since_ms = batch.now_ms;
         }
         self.spend(PACKET_COST);
+        self.requests.note(bytes[0]);
         let version = (self.phase != Phase::Fresh).then(|| conn.version());
         let result = if self.phase == Phase::Challenged && !mqtt::may_precede_connack(bytes[0]) {
             Err(TOO_EARLY)
@@ -559,13 +566,13 @@ impl Inbound {
             }
             Packet::Subscribe(subscribe) => {
                 self.spend(PACKET_COST * subscribe.filters.len());
-                self.subscribing |= conn.is_persistent();
+                self.requests.set_subscribing(conn.is_persistent());
                 subscribe_to(conn, &subscribe, batch);
                 Ok(())
             }
             Packet::Unsubscribe(unsubscribe) => {
                 self.spend(PACKET_COST * unsubscribe.filters.len());
-                self.subscribing |= conn.is_persistent();
+                self.requests.set_subscribing(conn.is_persistent());
                 unsubscribe_from(conn, &unsubscribe, batch)
             }
             Packet::Disconnect(disconnect) => self.disconnect(conn, &disconnect),
