@@ -29,6 +29,8 @@ pub const MAX_PACK_BYTES: usize = 64 * 1024;
 pub const MAX_PART_BYTES: usize = (1 << 20) + (128 << 10);
 /// After a busy pack, or while several are in flight, the next one waits this long to fill up.
 pub const LINGER: Duration = Duration::from_millis(2);
+/// Replaces [`LINGER`] while a busy pack is in flight. Commits are that slow on busy cores, where fewer entries help most.
+const LINGER_IN_FLIGHT: Duration = Duration::from_millis(4);
 /// After any pack, one of patient commands waits this long: an entry of the log costs many times what a command in it
 /// does.
 pub const PATIENCE: Duration = Duration::from_millis(1);
@@ -78,6 +80,8 @@ pub struct ProposalQueue {
     /// [`MAX_WAITING_BYTES`], or less on a node with little memory.
     pub max_bytes: usize,
     last_busy: bool,
+    /// The commands of the last applied pack, less those queued since. Clients that wait for each outcome send no more.
+    awaited: usize,
     /// The number of patient commands in the last pack.
     last_patient: usize,
     /// No command is accepted, except for the first one of a new epoch.
@@ -137,6 +141,7 @@ impl ProposalQueue {
             bytes: 0,
             max_bytes: MAX_WAITING_BYTES,
             last_busy: false,
+            awaited: 0,
             last_patient: 0,
             paused: false,
             last_sealed: None,
@@ -227,6 +232,8 @@ impl ProposalQueue {
     ) -> bool {
         self.commands += 1;
         self.bytes += encoded.len();
+        let ends_linger = self.awaited == 1 && self.last_busy && self.unapplied.is_empty();
+        self.awaited = self.awaited.saturating_sub(1);
         if let Some(last) = self.queue.back_mut()
             && !last.closed
             && last.waiters.len() < MAX_PACK_COMMANDS
@@ -237,7 +244,7 @@ impl ProposalQueue {
             last.persisted.extend(persisted);
             let is_hurried = patience < last.patience;
             last.patience = last.patience.min(patience);
-            return is_hurried;
+            return is_hurried || ends_linger;
         }
         let closed = encoded.len() > MAX_PART_BYTES;
         let (waiters, persisted) = (vec![done], persisted.into_iter().collect());
@@ -311,8 +318,7 @@ impl ProposalQueue {
             let patience = self.queue.front().map_or(Duration::ZERO, |front| front.patience);
             let is_sustained = patience == PATIENCE && SUSTAINED_COMMANDS.contains(&self.last_patient);
             let patience = if is_sustained { SUSTAINED_PATIENCE } else { patience };
-            let is_busy = self.last_busy || self.unapplied.len() >= MIN_SLOTS;
-            let linger = if is_busy { patience.max(LINGER) } else { patience };
+            let linger = patience.max(self.linger());
             if let Some(sealed) = self.last_sealed
                 && !full
                 && now < sealed + linger
@@ -330,6 +336,15 @@ impl ProposalQueue {
         self.sent = self.unapplied.len();
         let stall_at = self.last_progress.map(|at| at + STALL);
         (packs, linger_until.into_iter().chain(stall_at).min())
+    }
+
+    fn linger(&self) -> Duration {
+        match self.unapplied.len() {
+            0 if self.last_busy && self.awaited > 0 => LINGER,
+            1.. if self.last_busy => LINGER_IN_FLIGHT,
+            MIN_SLOTS.. => LINGER,
+            _ => Duration::ZERO,
+        }
     }
 
     fn seal(&mut self, now: Instant) {
@@ -407,6 +422,7 @@ impl ProposalQueue {
         let latency = now.saturating_duration_since(sent.sealed);
         self.commits.observe(latency);
         self.window.applied(sent.flight, latency);
+        self.awaited = sent.waiters.len();
         self.commands -= sent.waiters.len();
         self.bytes -= sent.bytes;
         Some(sent.waiters)

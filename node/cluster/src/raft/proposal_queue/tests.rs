@@ -227,8 +227,24 @@ fn only_a_busy_proposer_lingers() {
     push(&mut queue, 9);
     let (packs, until) = queue.next_packs(now);
     assert!(packs.is_empty());
-    assert_eq!(until, Some(now + LINGER));
+    assert_eq!(until, Some(now + LINGER_IN_FLIGHT));
+    queue.applied(3, 2, now);
+    assert_eq!(queue.next_packs(now), (vec![], Some(now + LINGER)));
     assert_eq!(queue.next_packs(now + LINGER).0.len(), 1);
+}
+
+#[test]
+fn a_pack_does_not_linger_once_the_publishers_of_the_last_one_are_back() {
+    let now = Instant::now();
+    let mut queue = opened(now);
+    (0..8).for_each(|n| push(&mut queue, n));
+    for seq in 1..4 {
+        assert_eq!(decode(&queue.next_packs(now).0)[0].commands.len(), 8);
+        queue.applied(3, seq, now);
+        (0..7).for_each(|n| push(&mut queue, n));
+        assert!(queue.next_packs(now).0.is_empty());
+        assert_eq!(queue.push(tick(7), None, ignore()).ok(), Some(true), "the sender must be woken");
+    }
 }
 
 #[test]
