@@ -79,6 +79,10 @@ impl Replica for Applier {
         self.0.backlogs.snapshot()
     }
 
+    fn is_large(&self) -> bool {
+        self.0.node.is_state_large()
+    }
+
     fn fetch_messages(&self) -> BoxFuture<'static, ()> {
         let backlogs = self.0.backlogs.clone();
         Box::pin(async move { backlogs.repair.catch_up().await })

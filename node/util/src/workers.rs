@@ -13,6 +13,8 @@ use crate::env::{self, Instant};
 
 /// Of 19 at most. A thread this nice gets little of a busy core.
 const NICENESS: i32 = 10;
+/// A quarter of a busy core, so that background work cannot starve.
+const BACKGROUND_NICENESS: i32 = 5;
 /// How long a job waits for an idle core before a thread with [`CpuShare::Low`] takes it.
 const PATIENCE: Duration = Duration::from_millis(250);
 
@@ -26,6 +28,23 @@ pub enum CpuShare {
     /// could be interrupted for ever. One more thread, with [`CpuShare::Low`], takes jobs that have waited
     /// for a quarter of a second.
     Idle,
+}
+
+/// Blocks while `work` runs at a lower priority. It must take no lock that others wait for.
+///
+/// It gets a thread of its own, because an unprivileged thread cannot regain its priority.
+pub fn run_in_background<T: Send>(mut work: impl FnMut() -> T + Send) -> T {
+    if cfg!(feature = "simulation") {
+        return work();
+    }
+    let done = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("background".into()).spawn_scoped(scope, || {
+            let _ = rustix::process::nice(BACKGROUND_NICENESS);
+            work()
+        });
+        Some(thread.ok()?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    done.unwrap_or_else(work)
 }
 
 /// Threads that run jobs, the oldest first. They end when this is dropped.

@@ -13,6 +13,7 @@ use state::limits::{QueueLimits, WhenFull};
 use state::{Advance, Backlog, Command, ConsumerId, Evictor, FrozenBacklogs, Needed, Size, State};
 use tracing::{error, warn};
 use util::env::{self, Instant};
+use util::workers::run_in_background;
 
 use super::repair::Generation;
 use super::{Backlogs, INTERVAL};
@@ -120,7 +121,7 @@ impl Janitor {
             if (env::now() < self.next_round && !is_urgent) || !self.has_work() {
                 continue;
             }
-            if let Err(error) = self.round(is_erasure).await {
+            if let Err(error) = self.round(is_erasure, is_urgent).await {
                 warn!(%error, "message store maintenance failed; retrying");
                 self.surveyed = None;
                 tokio::time::sleep(PAUSE_MIN).await;
@@ -204,10 +205,14 @@ impl Janitor {
         }
     }
 
-    async fn round(&mut self, is_erasure: bool) -> io::Result<()> {
+    async fn round(&mut self, is_erasure: bool, is_urgent: bool) -> io::Result<()> {
         let backlogs = self.backlogs.clone();
         let (fingerprint, generation) = (backlogs.fingerprint(), backlogs.repair.generation());
-        let survey = self.timed(backlogs.node.walk_backlogs(FrozenBacklogs::survey)).await;
+        let in_background = !is_urgent && backlogs.node.is_state_large();
+        let walk = move |frozen: &FrozenBacklogs| {
+            if in_background { run_in_background(|| frozen.survey()) } else { frozen.survey() }
+        };
+        let survey = self.timed(backlogs.node.walk_backlogs(walk)).await;
         {
             let mut stats = backlogs.stats.lock();
             (stats.stored_messages, stats.offline_messages) =

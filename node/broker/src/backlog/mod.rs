@@ -44,6 +44,7 @@ use parking_lot::Mutex;
 use state::{Command, ConsumerId, DiskBudget, Effect, Frozen, Needed, Pressure, State};
 use tokio::sync::{Notify, watch};
 use util::env;
+use util::workers::run_in_background;
 
 use self::enforcer::{BudgetSignals, Enforcer};
 use self::janitor::Janitor;
@@ -212,7 +213,11 @@ impl Backlogs {
 
     pub(crate) fn snapshot(&self) -> Box<dyn SnapshotView> {
         let state = self.node.view(&self.node.state(), State::freeze);
-        Box::new(Checkpoint { state, store: self.store.clone() })
+        // A view keeps old versions alive, so a node that is short of memory must finish quickly.
+        let usage = self.node.memory.usage();
+        let has_memory = usage.limit == 0 || usage.total() < usage.limit / 2;
+        let in_background = self.node.is_state_large() && has_memory && !self.node.is_stopping();
+        Box::new(Checkpoint { state, store: self.store.clone(), in_background })
     }
 
     /// Spawns the background tasks. Call this before the log is replayed, which fills the write buffer.
@@ -265,11 +270,12 @@ impl Backlogs {
 struct Checkpoint {
     state: View<Frozen>,
     store: Arc<MessageStore>,
+    in_background: bool,
 }
 
 impl SnapshotView for Checkpoint {
-    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn io::Write + Send)) -> io::Result<()> {
         self.store.flush()?;
-        self.state.write(to)
+        if self.in_background { run_in_background(|| self.state.write(to)) } else { self.state.write(to) }
     }
 }

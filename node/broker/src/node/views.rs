@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use accounting::Category;
 use state::{FrozenBacklogs, State};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -22,6 +23,8 @@ const RELEASE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const GROWTH_DIVISOR: u64 = 16;
 /// How long each log entry waits for such views. Not until they are freed, because their holders may wait for `apply`.
 const BLOAT_PAUSE: Duration = Duration::from_millis(100);
+/// About 50,000 sessions, which take some tenths of a second to write out.
+const LARGE_STATE_BYTES: u64 = 24 << 20;
 
 /// A frozen part of the state, which may be dropped on any thread.
 ///
@@ -83,6 +86,12 @@ impl LocalNode {
     /// Changes when the state is unloaded, and when a snapshot replaces it.
     pub fn state_generation(&self) -> u64 {
         *self.views.generation.borrow()
+    }
+
+    /// Whether a walk of the whole state competes with clients for long. Takes no lock.
+    pub(crate) fn is_state_large(&self) -> bool {
+        let usage = self.memory.usage();
+        usage.of(Category::Sessions) + usage.of(Category::Retained) >= LARGE_STATE_BYTES
     }
 
     /// Takes a view of `state`, which is this node's and not a placeholder.

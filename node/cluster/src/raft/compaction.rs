@@ -15,6 +15,8 @@ use super::catch_up::CatchUps;
 use super::group::Group;
 use super::growth::LogGrowth;
 use super::network::StreamResets;
+use super::probe;
+use super::stagger::Turn;
 use super::status::FollowerStatus;
 
 /// How often the size of the log is checked.
@@ -135,7 +137,7 @@ impl Compactor {
         let mut ticks = env::ticks(INTERVAL);
         let mut burst = Burst { window_began: env::now(), log_bytes: growth.total_bytes(), peak_bytes: 0 };
         let (mut triggered, mut purged, mut was_overrun) = (0, 0, false);
-        let mut blockers = PurgeBlockers::default();
+        let (mut blockers, mut turn) = (PurgeBlockers::default(), None);
         loop {
             ticks.tick().await;
             self.unblock_purge(purged, &mut blockers);
@@ -151,14 +153,21 @@ impl Compactor {
             let is_due = follows_burst
                 || growth.is_due(config.snapshot_log_bytes)
                 || applied.saturating_sub(snapshot.max(triggered)) >= bounds.snapshot_entries;
-            if is_due && !stats.writing {
-                if raft.trigger().snapshot().await.is_err() {
-                    return;
-                }
-                triggered = applied;
+            if stats.writing {
+                turn = None;
+            } else if is_due {
+                turn.get_or_insert_with(|| Turn::new(env::now()));
                 if follows_burst {
                     burst.peak_bytes = 0;
                 }
+            }
+            if let Some(waiting) = &mut turn
+                && self.may_begin(waiting).await
+            {
+                if raft.trigger().snapshot().await.is_err() {
+                    return;
+                }
+                (triggered, turn) = (applied, None);
             }
             let (needed, is_overrun) = self.needed_by_followers(bounds.catch_up_bytes);
             let limit = snapshot.min(needed);
@@ -180,6 +189,21 @@ impl Compactor {
                 return;
             }
         }
+    }
+
+    /// A snapshot waits for those of the peers only while the log can afford to grow.
+    async fn may_begin(&self, turn: &mut Turn) -> bool {
+        let Self { group, growth, .. } = self;
+        let tail_max = 2 * growth.snapshots().bytes.max(group.config.snapshot_log_bytes);
+        if !group.replica.is_large()
+            || growth.tail_bytes() >= tail_max
+            || self.spare_bytes.load(Ordering::Relaxed) < tail_max
+        {
+            return true;
+        }
+        let peers = probe::ask_all(&group.channels, |member| member != group.me).await;
+        let rank = peers.iter().filter(|(member, _)| *member < group.me).count() as u32;
+        turn.has_come(env::now(), rank, peers.iter().any(|(_, answer)| answer.is_writing_snapshot))
     }
 
     /// Resets the streams of stuck followers while the purge up to `upto` is postponed. Otherwise a follower whose disk

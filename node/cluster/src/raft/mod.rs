@@ -39,6 +39,7 @@ mod scope;
 mod server_watch;
 mod service;
 pub mod snapshot;
+mod stagger;
 mod status;
 mod stopped;
 #[cfg(test)]

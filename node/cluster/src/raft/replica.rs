@@ -39,6 +39,11 @@ pub trait Replica: Send + Sync + 'static {
     /// `apply` continues.
     fn snapshot(&self) -> Box<dyn SnapshotView>;
 
+    /// Whether a snapshot takes long enough for clients to notice. Callable from any thread.
+    fn is_large(&self) -> bool {
+        false
+    }
+
     /// Reads a snapshot from another node without building a state. Blocks.
     ///
     /// # Errors
@@ -98,11 +103,11 @@ pub trait Replica: Send + Sync + 'static {
 pub trait SnapshotView: Send {
     /// # Errors
     /// Errors of `to`.
-    fn write(&self, to: &mut dyn io::Write) -> io::Result<()>;
+    fn write(&self, to: &mut (dyn io::Write + Send)) -> io::Result<()>;
 }
 
 impl SnapshotView for Frozen {
-    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn io::Write + Send)) -> io::Result<()> {
         Frozen::write(self, to)
     }
 }

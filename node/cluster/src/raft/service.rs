@@ -289,6 +289,7 @@ impl Service for Handler {
         let identity = channels.identity();
         let name = status.members().find(|m| m.node == identity.node).map(|m| m.name.clone());
         Ok(Response::new(pb::HelloResponse {
+            is_writing_snapshot: self.node.snapshots().writing,
             me: Some(pb::Member {
                 node: identity.node,
                 name: name.unwrap_or_default(),

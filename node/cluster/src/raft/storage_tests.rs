@@ -44,7 +44,7 @@ struct Recorder {
 struct View(Vec<u64>);
 
 impl SnapshotView for View {
-    fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn Write + Send)) -> io::Result<()> {
         self.0.iter().try_for_each(|value| to.write_all(&value.to_le_bytes()))
     }
 }
@@ -107,7 +107,7 @@ struct Refused {
 struct RefusedView(Arc<AtomicUsize>, Box<dyn SnapshotView>);
 
 impl SnapshotView for RefusedView {
-    fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn Write + Send)) -> io::Result<()> {
         let left = |n: usize| n.checked_sub(1);
         match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left) {
             Ok(_) => Err(io::ErrorKind::StorageFull.into()),
@@ -178,7 +178,7 @@ struct Cramped {
 struct CrampedView(Box<dyn SnapshotView>, Arc<AtomicUsize>);
 
 impl SnapshotView for CrampedView {
-    fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn Write + Send)) -> io::Result<()> {
         if self.1.fetch_add(1, Ordering::Relaxed) < 3 {
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -88,7 +88,7 @@ impl Replica for Ticks {
 }
 
 impl SnapshotView for State {
-    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+    fn write(&self, to: &mut (dyn io::Write + Send)) -> io::Result<()> {
         to.write_all(&postcard::to_stdvec(self).map_err(io::Error::other)?)
     }
 }
