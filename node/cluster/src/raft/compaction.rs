@@ -32,6 +32,7 @@ const CATCH_UP_MIN_BYTES: u64 = 1 << 30;
 /// Replaying the log costs several times as much as loading a snapshot of the same size. So when a burst of writes
 /// ends, a large state is written out if the log has grown by this fraction of it.
 const BURST_TAIL_DIVISOR: u64 = 16;
+const BURST_TAIL_MIN_BYTES: u64 = 4 << 20;
 /// A burst has ended when the log grows this many times slower than at its peak, measured over `BURST_WINDOW`.
 const BURST_RATE_DIVISOR: u64 = 16;
 const BURST_WINDOW: Duration = Duration::from_secs(3);
@@ -43,7 +44,7 @@ const BLOCKER_TIMEOUT: Duration = Duration::from_millis(1_500);
 struct Bounds {
     /// A snapshot is due after this many entries, however small they are.
     snapshot_entries: u64,
-    /// A snapshot is due after a burst if this much log has followed the last one.
+    /// A snapshot of a large state is due after a burst, or at a stop, if this much log has followed the last one.
     burst_bytes: u64,
     kept_bytes: u64,
     kept_entries: u64,
@@ -58,11 +59,14 @@ impl Bounds {
             |base: u64, bytes: u64| base.max(base.saturating_mul(bytes >> 20) / (DEFAULT_LOG_BYTES >> 20));
         let has_room = spare_bytes > snapshot_bytes;
         let retained_state = if has_room { snapshot_bytes } else { 0 };
-        let follows_bursts =
-            config.snapshot_log_bytes == DEFAULT_LOG_BYTES && snapshot_bytes >= DEFAULT_LOG_BYTES;
+        let follows_bursts = config.snapshot_log_bytes == DEFAULT_LOG_BYTES;
         Self {
             snapshot_entries: scaled(config.snapshot_every, snapshot_bytes / INTERVAL_SCALE_DIVISOR),
-            burst_bytes: if follows_bursts { snapshot_bytes / BURST_TAIL_DIVISOR } else { u64::MAX },
+            burst_bytes: if follows_bursts {
+                (snapshot_bytes / BURST_TAIL_DIVISOR).max(BURST_TAIL_MIN_BYTES)
+            } else {
+                u64::MAX
+            },
             kept_bytes: match config.kept_log_bytes {
                 DEFAULT_LOG_BYTES => DEFAULT_LOG_BYTES.max(retained_state),
                 configured => configured,
@@ -148,8 +152,7 @@ impl Compactor {
                 let metrics = metrics.borrow_watched();
                 (metrics.last_applied.map_or(0, |id| id.index), metrics.snapshot.map_or(0, |id| id.index))
             };
-            let follows_burst = burst.has_ended(env::now(), growth.total_bytes())
-                && growth.tail_bytes() >= bounds.burst_bytes;
+            let follows_burst = burst.has_ended(env::now(), growth.total_bytes()) && self.is_replay_slow();
             let is_due = follows_burst
                 || growth.is_due(config.snapshot_log_bytes)
                 || applied.saturating_sub(snapshot.max(triggered)) >= bounds.snapshot_entries;
@@ -187,6 +190,23 @@ impl Compactor {
             purged = upto;
             if raft.trigger().purge_log(upto).await.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Whether a snapshot now would shorten the next start.
+    pub(super) fn is_replay_slow(&self) -> bool {
+        let Self { group, growth, .. } = self;
+        let bounds = Bounds::new(&group.config, growth.snapshots().bytes, 0);
+        group.replica.is_large() && growth.tail_bytes() >= bounds.burst_bytes
+    }
+
+    /// Completes when a snapshot is finished: one in progress, or a new one.
+    pub(super) async fn snapshot_now(&self) {
+        let before = self.growth.snapshots();
+        if before.writing || self.group.raft.trigger().snapshot().await.is_ok() {
+            while self.growth.snapshots().written == before.written {
+                tokio::time::sleep(INTERVAL / 10).await;
             }
         }
     }
@@ -248,7 +268,7 @@ mod tests {
             |snapshot_bytes, spare_bytes| Bounds::new(&NodeConfig::default(), snapshot_bytes, spare_bytes);
         let small = Bounds {
             snapshot_entries: 250_000,
-            burst_bytes: u64::MAX,
+            burst_bytes: 4 * MIB,
             kept_bytes: 64 * MIB,
             kept_entries: 250_000,
             catch_up_bytes: 1_024 * MIB,

@@ -45,6 +45,8 @@ pub const MAX_APPEND_ENTRIES: u64 = 64;
 const APPLY_QUEUE_LEN: u64 = 1 << 17;
 /// A leader that is stopped waits this long for its successor.
 const STOP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An optimistic rate, by which a stop rules out a snapshot.
+const SNAPSHOT_BYTES_PER_SECOND_MAX: u64 = 128 << 20;
 
 /// Settings of a node's Raft.
 #[derive(Clone, Debug)]
@@ -453,6 +455,11 @@ impl Node {
     /// Stops Raft on this node. A leader hands over leadership first. Waiters are told that the outcome of their
     /// commands is unknown.
     pub async fn shutdown(&self) {
+        self.hand_over().await;
+        self.stop().await;
+    }
+
+    async fn hand_over(&self) {
         let status = self.status();
         if status.is_leader() && status.voters.len() > 1 {
             match self.0.leadership.transfer_within(None, STOP_TRANSFER_TIMEOUT).await {
@@ -460,7 +467,23 @@ impl Node {
                 Err(e) => warn!("stopping without transferring leadership: {e}"),
             }
         }
-        self.stop().await;
+    }
+
+    /// Before a stop: writes a snapshot if that shortens the next start and can be done in this `time`.
+    pub async fn prepare_restart(&self, time: Duration) {
+        let (compactor, snapshots) = (&self.0.compactor, self.snapshots());
+        let is_useful = compactor.is_replay_slow() || (snapshots.writing && self.0.group.replica.is_large());
+        if !is_useful || snapshots.bytes / SNAPSHOT_BYTES_PER_SECOND_MAX >= time.as_secs() {
+            return;
+        }
+        let deadline = env::now() + time;
+        self.hand_over().await;
+        info!("writing a snapshot to shorten the next start");
+        if tokio::time::timeout_at(deadline, scoped(compactor.snapshot_now())).await.is_err() {
+            info!(
+                "the snapshot did not finish within drain.stop_within_ms; the next start replays the Raft log"
+            );
+        }
     }
 
     /// Stops Raft on this node without telling anyone, as a crash would.

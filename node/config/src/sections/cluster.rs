@@ -62,7 +62,7 @@ section! {
         raft_threads: u32 = 0, range(0..=64);
         /// Take a snapshot once the Raft log has grown by both this many bytes and the size of the previous
         /// snapshot. Higher values mean fewer disk writes but slower restarts. With the default value, a state
-        /// of 64 MiB or more is also written out after a burst of writes.
+        /// of 24 MiB or more in memory is also written out after a burst of writes, and on SIGTERM.
         snapshot_log_bytes: u64 = 67_108_864, range(1_048_576..=1_099_511_627_776);
         /// Bytes of Raft log to retain after a snapshot, so that a lagging node can catch up without a full
         /// snapshot transfer. The default value grows to the size of the snapshot while the disk has room. More is

@@ -337,6 +337,7 @@ impl Node {
     /// A planned stop. Disconnects clients at the pace of a drain, notifies those that remain within `disconnect_timeout`, ends
     /// the node's epoch in the log, and hands over leadership.
     pub async fn stop(&self, disconnect_timeout: Duration) {
+        let deadline = env::now() + Duration::from_millis(self.config().drain.stop_within_ms.into());
         let is_replaced = self.lifecycle.end_reason() == Some(Ended::Replaced);
         if let Some(member) = self.member() {
             member.broker.node.stop();
@@ -355,6 +356,9 @@ impl Node {
             let said = tokio::time::timeout(FAREWELL_TIMEOUT, member.broker.node.farewell()).await;
             if said.is_err() {
                 warn!("timed out committing the shutdown notice; stopping anyway");
+            }
+            if self.lifecycle.end_reason().is_none() {
+                member.raft.prepare_restart(deadline.saturating_duration_since(env::now())).await;
             }
             // The log may be waiting for disk space.
             if tokio::time::timeout(RAFT_STOP_TIMEOUT, member.stop()).await.is_err() {
