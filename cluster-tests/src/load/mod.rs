@@ -36,6 +36,7 @@ use mio::{Events, Poll};
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
+use crate::attack::Process;
 use crate::mqtt::Transport;
 use crate::worker::Stop;
 
@@ -204,16 +205,27 @@ impl Measured {
 }
 
 /// Measures the CPU time of processes. `/proc/PID/stat` counts in steps of 10 ms, too coarse for an idle broker, so this
-/// sums the scheduler's figures per thread. It misses threads that end during the measurement.
+/// sums the scheduler's figures per thread. These miss threads that have ended, so the coarse figure is a lower bound.
 pub struct CpuTimer {
     pids: Vec<u32>,
     began: Instant,
     before_ns: HashMap<String, u64>,
+    coarse_before_s: f64,
 }
 
 impl CpuTimer {
     pub fn start(pids: &[u32]) -> Self {
-        CpuTimer { pids: pids.to_vec(), began: Instant::now(), before_ns: Self::threads_ns(pids).collect() }
+        CpuTimer {
+            pids: pids.to_vec(),
+            began: Instant::now(),
+            before_ns: Self::threads_ns(pids).collect(),
+            coarse_before_s: Self::coarse_s(pids),
+        }
+    }
+
+    fn coarse_s(pids: &[u32]) -> f64 {
+        let running = pids.iter().filter(|pid| fs::metadata(format!("/proc/{pid}")).is_ok());
+        running.map(|pid| Process(*pid).cpu_s()).sum()
     }
 
     fn threads_ns(pids: &[u32]) -> impl Iterator<Item = (String, u64)> {
@@ -229,7 +241,9 @@ impl CpuTimer {
     pub fn seconds(&self) -> f64 {
         let used =
             |(thread, ns): (String, u64)| ns.saturating_sub(*self.before_ns.get(&thread).unwrap_or(&0));
-        Self::threads_ns(&self.pids).map(used).sum::<u64>() as f64 / 1e9
+        // User and system time are each rounded down to a step.
+        let at_least_s = Self::coarse_s(&self.pids) - self.coarse_before_s - 0.02 * self.pids.len() as f64;
+        at_least_s.max(Self::threads_ns(&self.pids).map(used).sum::<u64>() as f64 / 1e9)
     }
 
     /// The CPU seconds beyond those of an idle load of this many cores.
