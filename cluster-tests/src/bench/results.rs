@@ -1,5 +1,7 @@
 //! The figures of brokers that take turns, and their tables.
 
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::brokers::Broker;
@@ -73,6 +75,8 @@ pub struct Results {
     /// Measurements that failed.
     pub errors: Vec<String>,
     pub has_rookery_failed: bool,
+    /// Each broker that failed in some round, with each row of that workload.
+    failed_rows: Vec<(String, String)>,
 }
 
 impl Results {
@@ -85,7 +89,8 @@ impl Results {
         lifetime: Lifetime,
         mut measure: impl FnMut(&W, &Broker, &Results) -> io::Result<Vec<Sample>>,
     ) -> Self {
-        let (mut results, mut failed) = (Results::default(), Vec::new());
+        let (mut results, mut failed) = (Results::default(), BTreeMap::new());
+        let mut rows: Vec<BTreeSet<String>> = vec![BTreeSet::new(); workloads.len()];
         let mut brokers: Vec<Option<Broker>> = starts.iter().map(|_| None).collect();
         let mut order: Vec<usize> = (0..starts.len()).collect();
         for _ in 0..rounds {
@@ -95,10 +100,11 @@ impl Results {
                 turns.sort_by_key(|(at, _)| *at);
             }
             for (at, turn) in turns {
-                if !failed.contains(&(at, turn)) {
+                if let Entry::Vacant(failure) = failed.entry((at, turn)) {
                     let broker = brokers[turn].take().unwrap_or_else(&starts[turn]);
                     match measure(&workloads[at], &broker, &results) {
                         Ok(samples) => {
+                            rows[at].extend(samples.iter().map(|(_, row, _)| row.clone()));
                             results.add(&broker.name, samples);
                             brokers[turn] = Some(broker);
                         }
@@ -106,7 +112,7 @@ impl Results {
                         Err(error) => {
                             results.errors.push(format!("{}: {error}", broker.name));
                             results.has_rookery_failed |= broker.is_rookery;
-                            failed.push((at, turn));
+                            failure.insert(broker.name.clone());
                         }
                     }
                 }
@@ -116,6 +122,9 @@ impl Results {
             }
             // No broker is always last.
             order.reverse();
+        }
+        for ((at, _), broker) in failed {
+            results.failed_rows.extend(rows[at].iter().map(|row| (broker.clone(), row.clone())));
         }
         results
     }
@@ -148,8 +157,15 @@ impl Results {
         names
     }
 
-    /// Divides the medians as they are printed.
+    /// Divides the medians as they are printed. There is no ratio if one of its brokers has failed in that row.
     pub fn ratio(&self, metric: Metric, row: &str, ratio: &Ratio) -> Option<f64> {
+        if self
+            .failed_rows
+            .iter()
+            .any(|(broker, failed)| failed == row && (*broker == ratio.of || ratio.to.contains(broker)))
+        {
+            return None;
+        }
         // A short measurement may yield zero, to which there is no ratio.
         let printed =
             |name: &String| Some(as_printed(median(self.values(metric, row, name)))).filter(|it| *it > 0.0);
@@ -280,6 +296,25 @@ mod tests {
     fn a_broker_with_fewer_rounds_counts() {
         let found = ratios(&[("a", &[2.0; 3]), ("b", &[4.0]), ("c", &[1.0; 2]), (ROOKERY, &[8.0; 3])]);
         assert_eq!(found, [Some(2.0), Some(8.0)]);
+    }
+
+    #[test]
+    fn a_failure_in_any_round_voids_the_ratios_of_its_row() {
+        for failing_round in 0..3 {
+            let starts = [start("fragile"), start("steady"), start(ROOKERY)];
+            let results = Results::collect(&starts, &["a", "b"], 3, Lifetime::Run, |row, broker, so_far| {
+                let round = so_far.values(Metric::Cpu, row, &broker.name).len();
+                if (&*broker.name, *row, round) == ("fragile", "b", failing_round) {
+                    return Err(io::Error::other("hangs"));
+                }
+                Ok(vec![(Metric::Cpu, row.to_string(), 1.0)])
+            });
+            let to = |peers| {
+                ["a", "b"].map(|row| results.ratio(Metric::Cpu, row, &Ratio::new("", ROOKERY, peers)))
+            };
+            assert_eq!(to(&["fragile", "steady"]), [Some(1.0), None]);
+            assert_eq!(to(&["steady"]), [Some(1.0); 2]);
+        }
     }
 
     #[test]
