@@ -8,7 +8,7 @@ use clap::ValueEnum;
 
 use super::brokers::{Broker, NATS, NATS_FSYNC, Peer, on_slow_disk};
 use super::results::{Lifetime, Metric, ROOKERY, Ratio, Results, Start, baseline_of};
-use super::workloads::{Placement, Publish, UNSUBSCRIBED_ROW, Workload};
+use super::workloads::{Placement, Publish, STEADY_RATE, UNSUBSCRIBED_ROW, Workload};
 use super::{Failures, Output, at_least, duration, links};
 use crate::cluster::{Setup, binary};
 use crate::faults::SlowDisk;
@@ -63,7 +63,7 @@ impl Beside {
 
 #[derive(clap::Args)]
 #[command(after_help = "To measure one cell in a few seconds:
-  bench compare durable --only '200 offline' --column Rookery --rounds 1
+  bench compare durable --only '200 offline' --column Rookery --rounds 1 --seconds 2
 
 Exit code 1: Rookery fails a workload, another broker delivers more, an idle connection costs more than 600 B, or the slow
 disk costs more than 30 % of the throughput.")]
@@ -87,9 +87,12 @@ pub struct Args {
     /// Rounds in which all brokers take turns.
     #[arg(long, default_value_t = 3, value_parser = at_least(1))]
     rounds: usize,
-    /// Length of each measurement.
-    #[arg(long, default_value = "1", value_parser = duration)]
-    seconds: Duration,
+    /// Length of each measurement. [default: 30 in `durable`, which must include snapshots and flushes; otherwise 1]
+    #[arg(long, value_parser = duration)]
+    seconds: Option<Duration>,
+    /// Offline sessions of the fleet in `durable`.
+    #[arg(long, default_value_t = 300_000, value_parser = at_least(1))]
+    sessions: usize,
     /// Idle connections whose memory is measured; a third of them in `transports`.
     #[arg(long, default_value_t = 9_000, value_parser = at_least(3))]
     connections: usize,
@@ -118,7 +121,8 @@ impl Args {
 
 pub fn run(mut args: Args) -> Failures {
     if args.quick {
-        (args.rounds, args.seconds, args.connections) = (1, Duration::from_millis(100), 500);
+        (args.rounds, args.seconds) = (1, Some(Duration::from_millis(100)));
+        (args.connections, args.sessions) = (500, 500);
     }
     let peers = args.peers.parse(match (&args.baseline, args.quick) {
         (Some(_), _) => &[],
@@ -131,7 +135,8 @@ pub fn run(mut args: Args) -> Failures {
         Part::value_variants().iter().filter(|part| args.parts.is_empty() || args.parts.contains(part))
     {
         let peers: Vec<&Peer> = peers.iter().filter(|peer| part.includes(peer)).collect();
-        let mut workloads = part.workloads(args.connections);
+        let length = args.seconds.unwrap_or(Duration::from_secs(if part == Part::Durable { 30 } else { 1 }));
+        let mut workloads = part.workloads(&args);
         workloads.retain(|workload| args.has_workload(*workload));
         let starts = contenders(part, &peers, &disk, &args)?;
         let results = Results::collect(
@@ -144,7 +149,7 @@ pub fn run(mut args: Args) -> Failures {
                     return Ok(Vec::new());
                 }
                 let began = Instant::now();
-                let samples = workload.measure(broker, so_far, args.seconds);
+                let samples = workload.measure(broker, so_far, length);
                 eprintln!("{}: {} took {}", broker.name, workload.title(), seconds(began.elapsed()));
                 samples.map_err(|error| io::Error::other(format!("{}: {error}", workload.title())))
             },
@@ -153,7 +158,7 @@ pub fn run(mut args: Args) -> Failures {
         let versions = peers.iter().map(|peer| peer.version()).collect::<io::Result<Vec<_>>>()?;
         let beside =
             if versions.is_empty() { String::new() } else { format!(", against {}", versions.join(" and ")) };
-        let (rounds, length_s) = (args.rounds, args.seconds.as_secs_f64());
+        let (rounds, length_s) = (args.rounds, length.as_secs_f64());
         let text = format!("{rounds} rounds of {length_s} s{beside}.\n\n{}", tables(&results, &peers));
         let name = part.to_possible_value().expect("not hidden").get_name().to_owned();
         Output { write: args.output.write && part != Part::Requests, ..args.output }.section(&name, &text)?;
@@ -177,7 +182,8 @@ fn is_on_slow_disk(column: &str) -> bool {
 /// NATS stalls for longer than the load generator waits when it has hundreds of sessions on a slow disk.
 fn runs_on_slow_disk(workload: Workload, broker: &Broker) -> bool {
     let Workload::Publish(publish) = workload else { return false };
-    publish.subscribed == Subscribed::Away && (broker.is_rookery || publish.shape != SCATTER)
+    let has_shape = publish.shape == Shape::Pairs(1) || (broker.is_rookery && publish.shape == SCATTER);
+    has_shape && publish.subscribed == Subscribed::Away && publish.rate.is_none()
 }
 
 fn to_best(peers: &[&Peer]) -> Ratio {
@@ -292,21 +298,25 @@ impl Part {
         }
     }
 
-    fn workloads(self, connections: usize) -> Vec<Workload> {
+    fn workloads(self, &Args { connections, sessions, .. }: &Args) -> Vec<Workload> {
         let steady = |rate| Publish { rate: Some(rate), ..Publish::new(PAIRS, 1) };
         match self {
             // The 200 sessions come last: NATS keeps a Raft group for each, even when it is idle.
             Part::Durable => [
-                (Shape::Pairs(1), Subscribed::Away, Placement::Leader),
-                (Shape::Pairs(1), Subscribed::Away, Placement::Follower),
-                (Shape::Pairs(1), Subscribed::Persistent, Placement::Leader),
-                (FAN_IN, Subscribed::Persistent, Placement::Spread),
-                (SCATTER, Subscribed::Away, Placement::Spread),
+                (Shape::Pairs(1), Subscribed::Away, Placement::Leader, None),
+                (Shape::Pairs(1), Subscribed::Away, Placement::Follower, None),
+                (Shape::Pairs(1), Subscribed::Persistent, Placement::Leader, None),
+                (Shape::Pairs(8), Subscribed::Away, Placement::Leader, None),
+                (FAN_IN, Subscribed::Persistent, Placement::Spread, None),
+                (SCATTER, Subscribed::Away, Placement::Spread, None),
+                (SCATTER, Subscribed::Away, Placement::Spread, Some(STEADY_RATE)),
             ]
-            .map(|(shape, subscribed, placement)| {
-                Workload::Publish(Publish { subscribed, placement, ..Publish::new(shape, 1) })
+            .into_iter()
+            .map(|(shape, subscribed, placement, rate)| {
+                Workload::Publish(Publish { shape, qos: 1, rate, subscribed, placement })
             })
-            .into(),
+            .chain([Workload::Fleet(sessions)])
+            .collect(),
             Part::Messages => [(FAN_IN, 0), (FAN_IN, 1), (Shape::FanOut(1_000), 1), (PAIRS, 1), (PAIRS, 2)]
                 .map(|(shape, qos)| Publish::new(shape, qos))
                 .into_iter()

@@ -7,6 +7,7 @@ mod compare;
 #[cfg(feature = "in-memory")]
 mod connected;
 mod curves;
+mod durable_fleet;
 mod failover;
 mod fleet;
 mod flows;

@@ -4,8 +4,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::brokers::Broker;
-use super::links;
 use super::results::{Metric, Results, Sample};
+use super::{durable_fleet, links};
 use crate::attack::Process;
 use crate::load::{self, CpuTimer, Engine, Fleet, Idle, Job, Measured, Shape, Subscribed, WARM_UP};
 use crate::mqtt::{Client, Options};
@@ -14,6 +14,8 @@ use crate::{fresh, wait};
 
 /// The payload of messages for persistent sessions, whose cost depends on it more than that of the others.
 const DURABLE_PAYLOAD: usize = 200;
+/// Messages per second in the durable rows with a fixed rate.
+pub const STEADY_RATE: usize = 5_000;
 const MAX_CONNECTS: usize = 5_000;
 /// Time for a broker to finish its work for clients that have connected, and again for those that have left.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
@@ -48,6 +50,8 @@ pub struct Publish {
 #[derive(Clone, Copy)]
 pub enum Workload {
     Publish(Publish),
+    /// Offline sessions.
+    Fleet(usize),
     /// Clients per second.
     Connect(usize),
     Idle,
@@ -62,6 +66,7 @@ impl Workload {
     pub fn title(self) -> String {
         match self {
             Workload::Publish(publish) => publish.title(),
+            Workload::Fleet(sessions) => durable_fleet::publish(sessions).title(),
             Workload::Connect(rate) => format!("{} connects/s", thousands(rate as u64)),
             Workload::Idle => IDLE_ROW.into(),
             Workload::Memory(_) => "idle connections".into(),
@@ -74,6 +79,7 @@ impl Workload {
         let nodes = broker.pids.len() as f64;
         match self {
             Workload::Publish(publish) => publish.measure(broker, time),
+            Workload::Fleet(sessions) => durable_fleet::measure(broker, sessions, time),
             Workload::Idle => {
                 let samples = [(); IDLE_SAMPLES].map(|()| {
                     let cpu = CpuTimer::start(&broker.pids);
@@ -190,13 +196,16 @@ impl Publish {
         Publish { shape, qos, rate: None, subscribed: Subscribed::Clean, placement: Placement::FirstNode }
     }
 
-    fn title(self) -> String {
+    pub(super) fn title(self) -> String {
         let is_away = self.subscribed == Subscribed::Away;
         let clients = match self.shape {
             Shape::FanIn(n) | Shape::Bulk(n) => format!("{n} publishers to 1 subscriber"),
             Shape::FanOut(n) => format!("1 publisher to {} subscribers", thousands(n as u64)),
-            Shape::Scatter(n, sessions) => format!("{n} publishers to {sessions} offline sessions"),
+            Shape::Scatter(n, sessions) | Shape::Fleet(n, sessions) => {
+                format!("{n} publishers to {} offline sessions", thousands(sessions as u64))
+            }
             Shape::Pairs(1) if is_away => "one message at a time".into(),
+            Shape::Pairs(n) if is_away => format!("{n} publishers, one message each"),
             Shape::Pairs(1) => "1 pair".into(),
             Shape::Pairs(n) | Shape::Echo(n, _) => format!("{n} pairs"),
         };
@@ -210,7 +219,7 @@ impl Publish {
         format!("{clients}{node}{}{}", rate.unwrap_or_default(), qos.unwrap_or_default())
     }
 
-    fn job(self, broker: &Broker) -> io::Result<Job> {
+    pub(super) fn job(self, broker: &Broker) -> io::Result<Job> {
         let Publish { shape, qos, rate, subscribed, placement } = self;
         let node = |index: usize| vec![broker.nodes[index % broker.nodes.len()]];
         let subscribe_at = match placement {
@@ -238,7 +247,7 @@ impl Publish {
         };
         let mut samples = Vec::from_iter(rates(&title, &measured));
         // With many messages in flight in a closed loop, latency only restates the throughput.
-        if self.rate.is_some() || self.shape == Shape::Pairs(1) {
+        if self.rate.is_some() || matches!(self.shape, Shape::Pairs(..=8)) {
             let times = [("p50", measured.p50_us), ("p99", measured.p99_us)];
             samples.extend(
                 times.map(|(name, us)| (Metric::Latency, format!("{title}, {name}"), us as f64 / 1e3)),
@@ -250,7 +259,13 @@ impl Publish {
             Subscribed::Persistent => engine.finish()?,
             Subscribed::Away => {
                 let drained = engine.drain(&broker.pids)?;
-                if let Shape::Scatter(_, sessions) = self.shape {
+                if self.rate.is_some() {
+                    samples.push((
+                        Metric::Cpu,
+                        format!("{title}, with draining"),
+                        measured.cpu_us() + drained.cpu_us(),
+                    ));
+                } else if let Shape::Scatter(_, sessions) = self.shape {
                     samples.extend(rates(&format!("draining those {sessions} sessions"), &drained));
                 }
             }

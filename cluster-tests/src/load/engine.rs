@@ -14,8 +14,9 @@ use super::link::Link;
 use super::{BULK_PAYLOAD, CpuTimer, Job, Measured, Run, Shape, Subscribed, WARM_UP};
 
 /// Without a delivery for this long, a message was lost and the loop has stalled.
-const STALL: Duration = Duration::from_secs(5);
-const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
+const STALL: Duration = Duration::from_secs(20);
+/// Some brokers drain a backlog several times slower than they fill it.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(240);
 
 const READ_BUFFER: usize = 256 * 1024;
 

@@ -75,6 +75,8 @@ pub enum Shape {
     Pairs(usize),
     /// Publishers and subscribers. Each publisher sends to the subscribers' own topics in turn, 10 messages in flight.
     Scatter(usize, usize),
+    /// As [`Self::Scatter`], in a pseudorandom order, to offline sessions that [`Job::sessions`] has created.
+    Fleet(usize, usize),
     /// `n` publishers of this payload, each to its own topic, 10 messages in flight. Unless they are
     /// [`Subscribed::Away`], they receive their own messages at QoS 0. Latency is not measured.
     Echo(usize, &'static str),
@@ -86,16 +88,19 @@ pub enum Shape {
 impl Shape {
     fn publishers(self) -> usize {
         match self {
-            Shape::FanIn(n) | Shape::Pairs(n) | Shape::Scatter(n, _) | Shape::Echo(n, _) | Shape::Bulk(n) => {
-                n
-            }
+            Shape::FanIn(n)
+            | Shape::Pairs(n)
+            | Shape::Scatter(n, _)
+            | Shape::Fleet(n, _)
+            | Shape::Echo(n, _)
+            | Shape::Bulk(n) => n,
             Shape::FanOut(_) => 1,
         }
     }
 
     fn subscribers(self) -> usize {
         match self {
-            Shape::Echo(..) => 0,
+            Shape::Echo(..) | Shape::Fleet(..) => 0,
             Shape::FanIn(_) | Shape::Bulk(_) => 1,
             Shape::FanOut(n) | Shape::Pairs(n) | Shape::Scatter(_, n) => n,
         }
@@ -104,7 +109,7 @@ impl Shape {
     /// Messages that each publisher keeps in flight.
     fn window(self) -> u64 {
         match self {
-            Shape::FanIn(_) | Shape::Scatter(..) | Shape::Echo(..) => 10,
+            Shape::FanIn(_) | Shape::Scatter(..) | Shape::Fleet(..) | Shape::Echo(..) => 10,
             Shape::FanOut(_) => 4,
             Shape::Pairs(_) => 1,
             Shape::Bulk(_) => 128,
@@ -114,7 +119,7 @@ impl Shape {
     fn topics(self) -> usize {
         match self {
             Shape::FanIn(_) | Shape::Bulk(_) | Shape::FanOut(_) => 1,
-            Shape::Pairs(n) | Shape::Scatter(_, n) | Shape::Echo(n, _) => n,
+            Shape::Pairs(n) | Shape::Scatter(_, n) | Shape::Fleet(_, n) | Shape::Echo(n, _) => n,
         }
     }
 
@@ -125,6 +130,10 @@ impl Shape {
 
     /// The index of the topic of a publisher's message with this number.
     fn topic_index(self, publisher: usize, number: u64) -> usize {
+        if let Shape::Fleet(publishers, sessions) = self {
+            // A large prime, so that consecutive messages share no cache line and no index page.
+            return (number as usize * publishers + publisher) * 2_654_435_761 % sessions;
+        }
         (publisher + number as usize % self.stride()) % self.topics()
     }
 }
@@ -174,12 +183,20 @@ impl Job {
         }
     }
 
+    /// The sessions of a [`Shape::Fleet`].
+    pub fn sessions(&self) -> Sessions {
+        let brokers = self.subscribe_at.iter().map(|transport| transport.address()).collect();
+        Sessions { prefix: format!("{}/pair", self.topic_root), ..Sessions::of_devices(brokers, 250) }
+    }
+
     fn topic(&self, index: usize) -> String {
         let root = &self.topic_root;
         match self.shape {
             Shape::FanIn(_) | Shape::Bulk(_) => format!("{root}/in"),
             Shape::FanOut(_) => format!("{root}/out"),
-            Shape::Pairs(_) | Shape::Scatter(..) | Shape::Echo(..) => format!("{root}/pair/{index}"),
+            Shape::Pairs(_) | Shape::Scatter(..) | Shape::Fleet(..) | Shape::Echo(..) => {
+                format!("{root}/pair/{index}")
+            }
         }
     }
 }
