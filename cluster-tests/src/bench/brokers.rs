@@ -1,5 +1,5 @@
 //! Starts the brokers that are compared. The others run with anonymous access, large queues, no Nagle delay and,
-//! except for NATS, no persistence, as far as they have settings for that. Rookery runs with its defaults, disk and all.
+//! except for NATS and RabbitMQ, no persistence, as far as they have settings for that. Rookery runs with its defaults, disk and all.
 
 use std::any::Any;
 use std::cell::{RefCell, RefMut};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
+use super::rabbitmq;
 use crate::cluster::{AGREE_TIMEOUT, Cluster, Setup};
 use crate::faults::SlowDisk;
 use crate::mqtt::{Client, Options, Transport};
@@ -48,10 +49,14 @@ impl Broker {
         self._processes.downcast_ref().map(RefCell::borrow_mut)
     }
 
-    /// The index of the node that leads the Raft group with the QoS 1 messages. Only for Rookery and NATS.
+    /// The index of the node that leads the Raft group with the QoS 1 messages. Only for the durable brokers.
     pub fn leader(&self) -> io::Result<usize> {
         if let Some(mut cluster) = self.cluster() {
             return Ok(cluster.leader() - 1);
+        }
+        if self.name == rabbitmq::NAME {
+            // Any node leads the queues of the clients that subscribe on it.
+            return Ok(0);
         }
         let monitor = self._processes.downcast_ref::<PeerProcesses>().map(|processes| processes.monitor);
         let leader = monitor.and_then(|monitor| wait::within(AGREE_TIMEOUT, || nats_leader(monitor)));
@@ -194,12 +199,14 @@ impl Peer {
                 &[("rmqtt.toml", RMQTT), ("rmqtt-cluster-raft.toml", RMQTT_RAFT)],
             ),
             "nats-server" => (NATS, 3, "-c {folder}/conf", &[("conf", NATS_CONF)]),
+            "rabbitmq-server" => (rabbitmq::NAME, 3, "", &[]),
             _ => (name, 1, arguments, &[]),
         };
         let installed = || {
             // If this fails, it has said why, and the system's version stands in.
             let _ = Command::new(repository().join("scripts/test-tools")).args(["peer", path]).status();
-            let folders = ["bin", "mosquitto/usr/sbin"].map(|folder| tools_dir().join(folder).join(path));
+            let folders = ["bin", "mosquitto/usr/sbin", "rabbitmq/bin"]
+                .map(|folder| tools_dir().join(folder).join(path));
             folders.into_iter().find(|program| program.is_file()).or_else(|| find_program(path))
         };
         let program = if path.contains('/') { Path::new(path).canonicalize().ok() } else { installed() };
@@ -218,11 +225,22 @@ impl Peer {
 
     /// Whether it replicates persistent sessions and their messages to disk. It is compared only in that.
     pub fn is_durable(&self) -> bool {
-        self.name.starts_with(NATS)
+        self.name.starts_with(NATS) || self.name == rabbitmq::NAME
+    }
+
+    fn rabbitmq_bin(&self) -> Option<&Path> {
+        self.program.parent().filter(|_| self.name == rabbitmq::NAME)
     }
 
     /// Its name and version. mosquitto prints that for any unknown option; others ignore the option and serve.
     pub fn version(&self) -> io::Result<String> {
+        if let Some(bin) = self.rabbitmq_bin() {
+            return Ok(format!(
+                "{} {}",
+                self.name,
+                rabbitmq::version(bin).as_deref().unwrap_or("of unknown version")
+            ));
+        }
         let output = Command::new("timeout").arg("2").arg(&self.program).arg("--version").output()?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
@@ -231,6 +249,9 @@ impl Peer {
     }
 
     pub fn start(&self) -> Broker {
+        if let Some(bin) = self.rabbitmq_bin() {
+            return rabbitmq::start(bin, self.nodes);
+        }
         let mut sandboxes: Vec<Sandbox> = (0..self.nodes).map(|_| Sandbox::create()).collect();
         let addresses: Vec<_> =
             sandboxes.iter_mut().map(|sandbox| [(); 4].map(|()| sandbox.address())).collect();

@@ -9,13 +9,13 @@ use clap::ValueEnum;
 use super::brokers::{Broker, NATS, NATS_FSYNC, Peer, on_slow_disk};
 use super::results::{Lifetime, Metric, ROOKERY, Ratio, Results, Start, baseline_of};
 use super::workloads::{Placement, Publish, STEADY_RATE, UNSUBSCRIBED_ROW, Workload};
-use super::{Failures, Output, at_least, duration, links};
+use super::{Failures, Output, at_least, duration, links, rabbitmq};
 use crate::cluster::{Setup, binary};
 use crate::faults::SlowDisk;
 use crate::load::{Shape, Subscribed};
 use crate::report::{median, seconds};
 
-pub const DEFAULT_PEERS: &[&str] = &["mosquitto", "nats-server"];
+pub const DEFAULT_PEERS: &[&str] = &["mosquitto", "nats-server", "rabbitmq-server"];
 const FAN_IN: Shape = Shape::FanIn(100);
 const PAIRS: Shape = Shape::Pairs(500);
 const SCATTER: Shape = Shape::Scatter(100, 200);
@@ -46,8 +46,8 @@ enum Part {
 
 #[derive(clap::Args)]
 pub struct Beside {
-    /// Other brokers: mosquitto, nats-server, rumqttd, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
-    /// {port} is the MQTT port and {folder} a temporary directory. The first three are installed on demand. [default: the first two]
+    /// Other brokers: mosquitto, nats-server, rabbitmq-server, rumqttd, flashmq or rmqttd, each with an optional =PROGRAM; or NAME=COMMAND, in which
+    /// {port} is the MQTT port and {folder} a temporary directory. The first four are installed on demand. [default: the first three]
     #[arg(long, num_args = 0.., value_name = "BROKER")]
     pub beside: Option<Vec<String>>,
 }
@@ -199,6 +199,7 @@ fn tables(results: &Results, peers: &[&Peer]) -> String {
         vec![
             Ratio::new("÷ NATS", ROOKERY, &[NATS]),
             Ratio::new("÷ NATS, fsync", ROOKERY, &[NATS_FSYNC]),
+            Ratio::new("÷ RabbitMQ", ROOKERY, &[rabbitmq::NAME]),
             Ratio::new("÷ NATS, fsync", &on_slow_disk(ROOKERY), &[&on_slow_disk(NATS_FSYNC)]),
         ]
     } else {
@@ -244,7 +245,7 @@ fn contenders<'a>(
     let mut starts: Vec<Start<'a>> = Vec::new();
     for &peer in peers {
         let mut variants = vec![peer.clone()];
-        if peer.is_durable() {
+        if peer.name == NATS {
             // With its defaults, NATS does not wait for the disk, so a slow one would change nothing.
             variants.extend([peer.with_fsync(), peer.with_fsync().on_slow_disk(disk)?]);
         }

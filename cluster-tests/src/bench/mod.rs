@@ -17,6 +17,7 @@ mod links;
 mod page;
 mod presubscription;
 mod queues;
+mod rabbitmq;
 mod rebalance;
 mod restarts;
 mod results;

@@ -35,6 +35,7 @@ pub enum Placement {
     /// Round-robin over all nodes.
     Spread,
     Leader,
+    /// Subscribers on the leader, publishers on a follower.
     Follower,
 }
 
@@ -225,10 +226,13 @@ impl Publish {
         let subscribe_at = match placement {
             Placement::FirstNode | Placement::CrossNode => node(0),
             Placement::Spread => broker.nodes.clone(),
-            Placement::Leader => node(broker.leader()?),
-            Placement::Follower => node(broker.leader()? + 1),
+            Placement::Leader | Placement::Follower => node(broker.leader()?),
         };
-        let publish_at = if placement == Placement::CrossNode { node(1) } else { subscribe_at.clone() };
+        let publish_at = match placement {
+            Placement::CrossNode => node(1),
+            Placement::Follower => node(broker.leader()? + 1),
+            _ => subscribe_at.clone(),
+        };
         let mut job =
             Job { subscribe_at, publish_at, subscribed, rate, ..Job::new(shape, qos, broker.nodes[0]) };
         if subscribed != Subscribed::Clean {
