@@ -13,6 +13,8 @@ use crate::mqtt::{self, Publish, Version};
 use crate::report::{Table, seconds, thousands};
 use crate::wait;
 
+/// Each build first runs on the data, and gets SIGTERM.
+const CLEAN_STOP: &str = "After a clean stop";
 /// Payload of the retained message that is replaced until the log triggers a snapshot.
 const FILLER_BYTES: usize = 60_000;
 /// Replacements between two checks. Those after the start of the snapshot remain to be replayed.
@@ -48,7 +50,8 @@ pub fn run(args: &Args) -> Failures {
     let mut text = format!("The baseline created {count} sessions in {}.\n", seconds(began.elapsed()));
     usage::settle(&cluster, &[1]);
 
-    let mut images = vec![("Snapshot and log", save(&mut cluster, "filled")?)];
+    let filled = save(&mut cluster, "filled")?;
+    let mut images = vec![("Snapshot and log", filled.clone()), (CLEAN_STOP, filled)];
     if args.snapshot {
         force_snapshot(&cluster)?;
         images.push(("Fresh snapshot", save(&mut cluster, "compacted")?));
@@ -61,8 +64,13 @@ pub fn run(args: &Args) -> Failures {
             let data = cluster.node(1).data_dir();
             fs::remove_dir_all(&data)?;
             copy(&image, &data)?;
-            stored = usage::stored(&mut cluster, 1);
             cluster.node(1).set_binary(build);
+            if title == CLEAN_STOP {
+                let began = usage::spawn(&mut cluster, 1);
+                Start::measure(&mut cluster, 1, began);
+                cluster.node(1).stop();
+            }
+            stored = usage::stored(&mut cluster, 1);
             let began = usage::spawn(&mut cluster, 1);
             let start = Start::measure(&mut cluster, 1, began);
             eprintln!("{title} ({stored}), {}: {:?}", build.display(), start.rows());
