@@ -45,6 +45,11 @@ impl<V: Clone> FrozenShard<V> {
     }
 }
 
+/// Loads strings into the cache in one tight loop, in which their misses overlap.
+pub(crate) fn touch<'a>(texts: impl Iterator<Item = &'a str>) {
+    std::hint::black_box(texts.filter_map(|text| text.bytes().next_back()).fold(0, u8::wrapping_add));
+}
+
 pub(crate) fn shard_of(key: &str) -> usize {
     (crc32c::crc32c(key.as_bytes()) & 0xff) as usize
 }
@@ -121,8 +126,14 @@ impl<V: Clone, K: Borrow<str> + Clone> CowMap<V, K> {
 
     /// One shard, ordered by key.
     pub(crate) fn sorted_shard(&self, shard: usize) -> Vec<(&K, &V)> {
+        self.sorted_where(shard, |_| true)
+    }
+
+    /// As [`Self::sorted_shard`], with only the values that are `wanted`.
+    pub(crate) fn sorted_where(&self, shard: usize, wanted: impl Fn(&V) -> bool) -> Vec<(&K, &V)> {
         let mut entries = Vec::with_capacity(self.shard_len(shard));
-        entries.extend(self.shard(shard));
+        entries.extend(self.shard(shard).filter(|(_, value)| wanted(value)));
+        touch(entries.iter().map(|&(key, _)| key.borrow()));
         entries.sort_unstable_by_key(|&(k, _)| -> &str { k.borrow() });
         entries
     }

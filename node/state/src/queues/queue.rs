@@ -300,7 +300,7 @@ impl Queue {
     }
 
     /// All entries in memory, in order.
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.held.window.values().chain(self.held.waiting.iter()).chain(self.behind())
     }
 

@@ -9,6 +9,7 @@ use super::session::{Replaying, Session, Unfinished};
 use super::subs::Subs;
 use super::{Claimed, CleanClaim};
 use crate::cluster::nodes::{EpochId, Nodes};
+use crate::cow::touch;
 use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues};
 use crate::subscription::Sub;
 use crate::{Incarnation, Will};
@@ -43,6 +44,21 @@ pub(crate) struct SessionItem<S> {
 pub(crate) type BorrowedClaim<'a> = ClaimItem<Vec<(&'a str, Sub)>>;
 
 impl Claimed {
+    /// Loads what [`Self::item`] reads, one level of pointers at a time.
+    pub(crate) fn prefetch<'a>(claims: impl Iterator<Item = &'a Self>) {
+        let parts: Vec<_> = claims
+            .filter_map(Self::session)
+            .map(|session| (session.subs.iter(), session.queue.cursors()))
+            .collect();
+        let (mut filters, mut followed) = (Vec::with_capacity(parts.len()), Vec::with_capacity(parts.len()));
+        for (mut subs, cursors) in parts {
+            filters.extend(subs.next().map(|(filter, _)| filter));
+            followed.extend(cursors);
+        }
+        touch(filters.into_iter().map(ArcStr::as_str));
+        touch(followed.into_iter().filter_map(|cursors| cursors.filters().next()));
+    }
+
     pub(crate) fn item(&self, client: &Arc<str>, queues: &QueueEncoder) -> ClaimItem<&Subs> {
         let will = match self {
             Self::Clean(claim) => claim.will(),

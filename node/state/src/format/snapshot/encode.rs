@@ -10,7 +10,7 @@ use super::items::{Globals, Meta, RetainedItem, TombstonePage, WorkQueueItem, ki
 use super::records::Records;
 use super::{MAGIC, VERSION};
 use crate::backlog::feeds::Feeds;
-use crate::cow::CowMap;
+use crate::cow::{CowMap, PREFETCHED_SESSIONS};
 use crate::format::fields::{Extensible, FIELDS_LEVEL, Fields};
 use crate::format::v1;
 use crate::queues::{MessageItem, Queue, QueueEncoder};
@@ -83,8 +83,13 @@ impl Parts {
     fn encode_consumers(&self, out: &mut Encoder<'_>) -> io::Result<()> {
         out.items(kind::FEED, self.feeds.all().sorted())?;
         let queues = self.number_messages(|message| out.item(kind::MESSAGE, (), &message))?;
-        for (client, claimed) in self.claims.sorted() {
-            out.item(kind::CLAIM, (), &claimed.item(client, &queues))?;
+        for shard in 0..CowMap::<()>::shards() {
+            for claims in self.claims.sorted_shard(shard).chunks(PREFETCHED_SESSIONS) {
+                Claimed::prefetch(claims.iter().map(|(_, claimed)| *claimed));
+                claims.iter().try_for_each(|(client, claimed)| {
+                    out.item(kind::CLAIM, (), &claimed.item(client, &queues))
+                })?;
+            }
         }
         out.plain_items(kind::LOGIN, self.logins.sorted())?;
         out.plain_items(kind::CLEAN_SUBSCRIPTIONS, self.clean_subscriptions.sorted())?;
@@ -177,7 +182,12 @@ impl Parts {
         &self,
         mut write: impl FnMut(MessageItem) -> io::Result<()>,
     ) -> io::Result<QueueEncoder> {
-        let of_sessions = self.claims.sorted().filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
+        let has_entries = |claimed: &Claimed| {
+            claimed.session().is_some_and(|session| session.queue.entries().next().is_some())
+        };
+        let claims =
+            (0..CowMap::<()>::shards()).flat_map(|shard| self.claims.sorted_where(shard, has_entries));
+        let of_sessions = claims.filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
         let of_groups = self.backlogs.sorted().map(|(_, queue)| &**queue);
         let mut encoder = QueueEncoder::new(self.cluster.feature_level >= FIELDS_LEVEL);
         for queue in of_sessions.chain(of_groups) {
