@@ -70,7 +70,8 @@ impl Command {
         if needed > level.max(release::V0_1_FIRST) {
             return Err(Unsupported { command: name, needed, level });
         }
-        let mut bytes = Vec::new();
+        // With room for the lengths and flags of a publish, which would otherwise be reallocated several times.
+        let mut bytes = Vec::with_capacity(self.published().map_or(0, |message| message.size_bytes()) + 64);
         if fields.is_empty() {
             self.put_body(&mut bytes);
         } else if level >= FIELDS_LEVEL {
