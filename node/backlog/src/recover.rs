@@ -1,6 +1,6 @@
 //! Tracks the I/O errors that the store currently has, and recovers from them without a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
 use tracing::{error, info, warn};
@@ -50,6 +50,8 @@ pub(crate) struct Faults {
     write: Option<StoreFault>,
     index: Option<StoreFault>,
     pub files: BTreeMap<FileId, StoreFault>,
+    /// Files that are still listed, but whose absence is no damage.
+    pub deleting: BTreeSet<FileId>,
 }
 
 impl MessageStore {
@@ -120,6 +122,9 @@ impl MessageStore {
         let (path, mut files) = (|| self.disk.describe(file), self.files.lock());
         // A file that is not listed was compacted meanwhile.
         let Some(info) = files.get_mut(&file) else { return };
+        if self.faults.lock().deleting.contains(&file) {
+            return;
+        }
         let was_intact = !std::mem::replace(&mut info.is_damaged, true);
         if is_corruption(why) {
             let was_unreadable =

@@ -195,9 +195,10 @@ impl MessageStore {
     }
 
     pub(crate) fn delete(&self, file: FileId) -> io::Result<()> {
-        self.check_write(self.disk.remove(file))?;
-        self.unregister(file);
-        Ok(())
+        self.faults.lock().deleting.insert(file);
+        let removed = self.disk.remove(file).inspect(|()| self.unregister(file));
+        self.faults.lock().deleting.remove(&file);
+        self.check_write(removed)
     }
 
     pub(crate) fn change_buffer(&self, change: impl FnOnce(&mut Buffer)) {

@@ -21,6 +21,7 @@ struct Plan {
     /// and every read of this file.
     unreadable: Option<FileId>,
     errno: i32,
+    after_remove: Option<Arc<dyn Fn(FileId) + Send + Sync>>,
 }
 
 #[derive(Clone, Default)]
@@ -60,7 +61,10 @@ impl Disk for Flaky {
     }
 
     fn remove(&self, file: FileId) -> io::Result<()> {
-        self.call()?.remove(file)
+        self.call()?.remove(file)?;
+        let hook = self.1.lock().after_remove.clone();
+        hook.into_iter().for_each(|hook| hook(file));
+        Ok(())
     }
 
     fn describe(&self, file: FileId) -> String {
@@ -161,6 +165,21 @@ fn an_unreadable_file_is_reported_and_kept_and_read_again_once_it_is_fixed() {
             assert_complete(&store, &needed);
         }
     }
+}
+
+#[test]
+fn reading_a_file_while_it_is_collected_reports_no_damage() {
+    let disk = with_records(0..150);
+    let store = Arc::new(disk.open().expect("a store"));
+    assert_complete(&store, &needed(0..150));
+    let reader = Arc::downgrade(&store);
+    disk.1.lock().after_remove = Some(Arc::new(move |file| {
+        let store = reader.upgrade().expect("it is collecting");
+        assert_eq!(store.scrub(file.checked_sub(1)), Some(file));
+        store.try_read(1, 0..1, 0).expect_err("the first file is deleted first");
+    }));
+    store.collect_all(&needed(140..150), Compaction::Thorough, false).expect("a collection");
+    assert!(store.is_verified() && !disk.0.files().contains(&0));
 }
 
 #[test]
