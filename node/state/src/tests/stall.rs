@@ -68,6 +68,8 @@ fn a_snapshot_does_not_delay_apply() {
     println!("{MANY} sessions: {many:?}, after a freeze {more_of_many:?} more");
     assert!(more_of_many < BOUND, "{more_of_many:?} more after a freeze");
     // With sixteen times the state caches miss more often, but hardly more is copied.
+    // A difference of two timings may be zero, so it counts as no less than their noise.
+    let more_of_few = more_of_few.max(few / 8);
     assert!(more_of_many < more_of_few * 8, "{more_of_many:?} of {MANY} sessions, {more_of_few:?} of {FEW}");
 }
 
