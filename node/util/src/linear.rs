@@ -17,12 +17,14 @@ use crate::heap;
 pub const BUCKET_TARGET: usize = 24;
 
 /// The bits of a hash that are stored with an entry.
+#[inline]
 fn short(hash: u64) -> u32 {
     (hash >> 24) as u32
 }
 
 /// The bucket of a hash among `buckets`, which is not 0. It takes as many bits as number the buckets, and one less where
 /// that bucket does not exist yet.
+#[inline]
 fn bucket_of(hash: u32, buckets: usize) -> usize {
     let all = buckets.next_power_of_two();
     let at = hash as usize & (all - 1);
@@ -48,16 +50,12 @@ impl<E> Default for Bucket<E> {
 }
 
 /// Compares eight hashes at a time without a branch, which the compiler vectorises.
-#[inline]
+#[inline(always)]
 fn first_equal(hashes: &[u32], hash: u32) -> Option<usize> {
-    let Some(last) = hashes.last_chunk::<8>() else { return hashes.iter().position(|other| *other == hash) };
-    let first_in = |chunk: &[u32; 8]| {
-        let mask = (0..8).fold(0_u32, |mask, at| mask | (u32::from(chunk[at] == hash) << at));
-        (mask != 0).then(|| mask.trailing_zeros() as usize)
-    };
-    let mut chunks = hashes.as_chunks::<8>().0.iter().enumerate();
-    let found = chunks.find_map(|(n, chunk)| Some(8 * n + first_in(chunk)?));
-    found.or_else(|| Some(hashes.len() - 8 + first_in(last)?))
+    let has_it = |chunk: &[u32; 8]| chunk.iter().fold(false, |found, other| found | (*other == hash));
+    let chunks = hashes.as_chunks::<8>().0;
+    let from = 8 * chunks.iter().position(has_it).unwrap_or(chunks.len());
+    Some(from + hashes[from..].iter().position(|other| *other == hash)?)
 }
 
 impl<E> Bucket<E> {
@@ -65,7 +63,7 @@ impl<E> Bucket<E> {
         &self.entries
     }
 
-    #[inline]
+    #[inline(always)]
     fn position(&self, hash: u32, mut is_it: impl FnMut(&E) -> bool) -> Option<usize> {
         let mut from = 0;
         loop {
@@ -178,7 +176,7 @@ impl<S: Slot> Buckets<S> {
         self.slots.into_iter().flat_map(|mut slot| std::mem::take(slot.bucket_mut()).entries)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn position(&self, hash: u64, is_it: impl FnMut(&S::Entry) -> bool) -> Option<Position> {
         if self.slots.is_empty() {
             return None;

@@ -68,8 +68,14 @@ impl<V, F: Borrow<str>> Tail<V, F> {
         &self.filter.borrow()[self.start as usize..]
     }
 
+    #[inline(always)]
     fn has_word(&self, word: &str) -> bool {
-        self.text().strip_prefix(word).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        matches!(self.bytes().strip_prefix(word.as_bytes()), Some([] | [b'/', ..]))
+    }
+
+    /// As [`Self::text`], without the check for a character boundary.
+    fn bytes(&self) -> &[u8] {
+        &self.filter.borrow().as_bytes()[self.start as usize..]
     }
 }
 
@@ -222,7 +228,7 @@ impl<V, F: Borrow<str>> Trie<V, F> {
         self.hasher.hash_one((parent, word.hash))
     }
 
-    #[inline]
+    #[inline(always)]
     fn edge(&self, parent: u32, word: Word<'_>) -> Option<Position> {
         if self.nodes[parent as usize].edges == 0 {
             return None;
@@ -230,12 +236,12 @@ impl<V, F: Borrow<str>> Trie<V, F> {
         self.edges.position(self.key(parent, word), |edge| edge.parent == parent && *edge.word == *word.text)
     }
 
-    #[inline]
+    #[inline(always)]
     fn child(&self, parent: u32, word: Word<'_>) -> u32 {
         self.edge(parent, word).map_or(NONE, |position| self.edges.at(position).child)
     }
 
-    #[inline]
+    #[inline(always)]
     fn tail(&self, parent: u32, word: Word<'_>) -> Option<Position> {
         if self.nodes[parent as usize].tails == 0 {
             return None;
@@ -450,7 +456,7 @@ impl<V, F: Borrow<str>> Trie<V, F> {
                 steps += word.text.len() / BYTES_PER_STEP;
                 next = Some((child, level + 1));
             } else if let Some(tail) = self.tail(at, word).map(|position| self.tails.at(position))
-                && words.match_tail(tail.text(), level, &mut steps)
+                && words.match_tail(tail.bytes(), word, level, &mut steps)
             {
                 f(&tail.filter, &tail.value);
             }
@@ -475,7 +481,7 @@ struct Words<'t> {
 
 impl<'t> Words<'t> {
     /// `None`: the topic has fewer levels.
-    #[inline]
+    #[inline(always)]
     fn at(&mut self, level: usize) -> Option<Word<'t>> {
         while level >= self.known.len() {
             let rest = self.rest?;
@@ -487,22 +493,24 @@ impl<'t> Words<'t> {
         Some(self.known[level])
     }
 
-    /// Whether the topic from `level` on matches the text of a tail. Reads no further than the first difference.
-    fn match_tail(&mut self, mut tail: &str, mut level: usize, steps: &mut usize) -> bool {
+    /// Whether the topic from `level` on matches a tail that is known to begin with `first`, its word at that level. Reads
+    /// no further than the first difference.
+    #[inline]
+    fn match_tail(&mut self, tail: &[u8], first: Word<'_>, mut level: usize, steps: &mut usize) -> bool {
+        *steps += 1 + first.text.len() / BYTES_PER_STEP;
+        let mut rest = &tail[first.text.len()..];
         loop {
+            level += 1;
+            let [b'/', tail @ ..] = rest else { return rest.is_empty() && self.at(level).is_none() };
             *steps += 1;
-            if tail == "#" || tail.starts_with("#/") {
+            if let b"#" | [b'#', b'/', ..] = tail {
                 return true;
             }
             let Some(word) = self.at(level) else { return false };
             *steps += word.text.len().min(tail.len()) / BYTES_PER_STEP;
-            let Some(rest) = tail.strip_prefix('+').or_else(|| tail.strip_prefix(word.text)) else {
-                return false;
-            };
-            level += 1;
-            match rest.strip_prefix('/') {
-                Some(rest) => tail = rest,
-                None => return rest.is_empty() && self.at(level).is_none(),
+            match tail.strip_prefix(b"+").or_else(|| tail.strip_prefix(word.text.as_bytes())) {
+                Some(after) => rest = after,
+                None => return false,
             }
         }
     }
