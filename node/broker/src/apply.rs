@@ -27,14 +27,15 @@ pub struct Applier(pub Arc<Broker>);
 impl Replica for Applier {
     fn apply(&self, index: LogIndex, term: u64, pack: Pack) -> Result<Option<Vec<Outcome>>, PackError> {
         let pack = self.0.state().reassemble(pack)?;
-        let _batch = session::WriteBatch::begin();
-        let outcomes = entry::apply(self, index, term, &pack)?;
-        let is_live = outcomes.is_some() && !self.0.is_recovering();
-        if is_live {
-            self.0.connect.flushes.applied(index, &pack);
-        }
-        self.0.node.lease.applied(index, is_live && pack.commands.iter().any(others_wait_for));
-        Ok(outcomes)
+        session::delegate_writes(|| {
+            let outcomes = entry::apply(self, index, term, &pack)?;
+            let is_live = outcomes.is_some() && !self.0.is_recovering();
+            if is_live {
+                self.0.connect.flushes.applied(index, &pack);
+            }
+            self.0.node.lease.applied(index, is_live && pack.commands.iter().any(others_wait_for));
+            Ok(outcomes)
+        })
     }
 
     fn backpressure(&self) -> Option<BoxFuture<'static, ()>> {

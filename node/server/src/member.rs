@@ -156,8 +156,7 @@ impl Member {
         let purged = log.purged().map_err(StartError::Runtime)?;
         let complete = proposer.observer();
         let observer: raft::Observer = Box::new(move |at, seq, outcomes, took| {
-            // Write what the outcomes of a pack add to outboxes in one batch.
-            session::batch_writes(|| complete(at, seq, outcomes, took));
+            session::delegate_writes(|| complete(at, seq, outcomes, took));
         });
         let machine =
             Machine::open(Arc::new(Applier(broker.clone())), parts.snapshots, purged, Some(observer))

@@ -59,7 +59,7 @@ pub use order::{Held, Path, PublishOrder};
 pub use service::*;
 pub use traffic::Traffic;
 pub use transport::{Context, Transport};
-pub use util::batch::{WriteBatch, batch_writes, flush_writes, hold_writes};
+pub use util::batch::{WriteBatch, batch_writes, delegate_writes, flush_writes, hold_writes};
 pub use websocket::WebSocketOutput;
 pub use writer::Writer;
 

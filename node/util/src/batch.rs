@@ -19,6 +19,9 @@ pub trait Flush {
 /// them would cost more than it saves.
 pub const DELEGATE_AT: usize = 256;
 
+/// The same for a thread that all clients wait for. One wake-up of an event loop replaces several writes.
+pub const SERIAL_DELEGATE_AT: usize = 4;
+
 thread_local! {
     static DIRTY: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
     static DEPTH: Cell<u32> = const { Cell::new(0) };
@@ -29,6 +32,15 @@ thread_local! {
 pub fn batch_writes<R>(work: impl FnOnce() -> R) -> R {
     let _hold = WriteBatch::begin();
     work()
+}
+
+/// As [`batch_writes`], for work that only one thread can do: all but the smallest batches are written by other threads.
+pub fn delegate_writes<R>(work: impl FnOnce() -> R) -> R {
+    batch_writes(|| {
+        let result = work();
+        flush_or_delegate(SERIAL_DELEGATE_AT);
+        result
+    })
 }
 
 /// Runs `work` without writing what it appended. The caller must call [`flush_writes`] on the same thread
@@ -75,8 +87,12 @@ pub fn is_wide_batch() -> bool {
 
 /// Writes or delegates everything this thread has appended and not yet written.
 pub fn flush_writes() {
+    flush_or_delegate(DELEGATE_AT);
+}
+
+fn flush_or_delegate(delegate_at: usize) {
     let mut dirty = DIRTY.with(RefCell::take);
-    if dirty.len() >= DELEGATE_AT {
+    if dirty.len() >= delegate_at {
         dirty.retain(|one| !one.delegate());
     }
     for one in dirty.drain(..) {

@@ -2,7 +2,7 @@ use std::sync::atomic::Ordering;
 
 use mqtt::{QoS, ReasonCode, Version};
 use proptest::prelude::*;
-use util::batch::DELEGATE_AT;
+use util::batch::{DELEGATE_AT, SERIAL_DELEGATE_AT, delegate_writes};
 
 use crate::testing::{Harness, packets};
 use crate::writer::MAX_DELEGATED_BYTES;
@@ -49,6 +49,19 @@ fn only_a_large_batch_leaves_writes_to_their_owners() {
         assert_eq!((h.take().len(), *h.transport.write_requests.lock()), (0, Some(1)));
         h.conn.writer().flush();
         assert_eq!(h.take(), ["PUBLISH t b q0 id 0"]);
+    }
+}
+
+#[test]
+fn serial_work_writes_only_the_smallest_batches_itself() {
+    for (count, written) in [(1, 1), (SERIAL_DELEGATE_AT - 1, 1), (SERIAL_DELEGATE_AT, 0)] {
+        let mut all = foreign_clients(count);
+        delegate_writes(|| fan_out(&all, b"a"));
+        for h in &mut all {
+            assert_eq!((h.take().len(), *h.transport.write_requests.lock()), (written, Some(1 - written)));
+            h.conn.writer().flush();
+            assert_eq!(h.take().len(), 1 - written);
+        }
     }
 }
 
