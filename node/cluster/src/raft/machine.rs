@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
@@ -16,9 +17,10 @@ use tracing::warn;
 use util::env;
 
 use super::codec::{LogId, SnapshotMeta, StoredMembership};
+use super::decoder::Decoder;
 use super::growth::LogGrowth;
 use super::snapshot::{Finished, Snapshots, run_blocking, run_in_place, with_reader};
-use super::types::{Packed, SnapshotData, TypeConfig};
+use super::types::{SnapshotData, TypeConfig};
 use super::{RaftLog, Replica, SnapshotView};
 use crate::store::OpenError;
 
@@ -117,14 +119,14 @@ impl Machine {
     }
 
     /// Returns how many commands there were.
-    fn apply_pack(&mut self, log_id: LogId, packed: &Packed) -> io::Result<usize> {
+    fn apply_pack(&mut self, log_id: LogId, pack: Result<Pack, PackError>) -> io::Result<usize> {
         // Skipping the entry would make this node's state diverge.
         let unknown = |error: PackError| {
             let why = format!("cannot apply the committed entry {log_id}: {error}");
             io::Error::new(io::ErrorKind::InvalidData, why)
         };
         let began = env::now();
-        let pack = Pack::decode(&packed.0).map_err(unknown)?;
+        let pack = pack.map_err(unknown)?;
         let at = At { index: log_id.index, origin: pack.origin, epoch: pack.epoch };
         let (seq, commands) = (pack.seq, pack.commands.len());
         // The last part applies the whole command, which may have hundreds of megabytes. Heartbeats must continue
@@ -160,11 +162,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let (mut commands, mut bytes, mut reread) = (0, 0, VecDeque::new());
+        let (mut entries, mut decoder) = (entries.peekable(), Decoder::new());
         let mut turn_end = env::now() + TURN_TIME;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
@@ -178,7 +181,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     if let Some(log) = &self.log {
                         packed = log.take_prefetched(entry.log_id, packed, &mut reread).await?;
                     }
-                    commands += self.apply_pack(entry.log_id, &packed)?;
+                    let pack = decoder.decode(entry.log_id, &packed);
+                    if let Some(Some(Ok((next, _)))) = Pin::new(&mut entries).peek().now_or_never()
+                        && let EntryPayload::Normal(packed) = &next.payload
+                    {
+                        decoder.decode_ahead(next.log_id, packed);
+                    }
+                    commands += self.apply_pack(entry.log_id, pack)?;
                     bytes += packed.0.len();
                     self.growth.applied(entry.log_id.index, packed.0.len());
                 }

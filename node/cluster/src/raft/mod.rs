@@ -12,6 +12,7 @@ pub mod codec;
 mod compaction;
 mod completeness;
 mod copies;
+mod decoder;
 mod deferred_answers;
 mod discovery;
 mod erasure;
