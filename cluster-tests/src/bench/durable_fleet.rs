@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::brokers::Broker;
 use super::results::{Metric, Sample};
+use super::serial::SerialTimer;
 use super::workloads::{Placement, Publish, STEADY_RATE};
 use crate::http;
 use crate::load::{Engine, Job, Shape, Subscribed, WARM_UP};
@@ -35,10 +36,14 @@ pub(super) fn measure(broker: &Broker, sessions: usize, time: Duration) -> io::R
     job.sessions().make(0..sessions)?;
     let mut engine = Engine::connect(job.clone())?;
     engine.drive(WARM_UP.min(time / 4))?;
+    let serial = SerialTimer::start(broker);
     let measured = engine.measure(time, &broker.pids)?;
+    let mut samples = Vec::from_iter(serial.sample(&title, &measured));
     engine.finish()?;
-    let mut samples =
-        vec![(Metric::Speed, title.clone(), measured.per_second()), (Metric::Cpu, title, measured.cpu_us())];
+    samples.extend([
+        (Metric::Speed, title.clone(), measured.per_second()),
+        (Metric::Cpu, title, measured.cpu_us()),
+    ]);
 
     let steady = Engine::connect(Job { rate: Some(STEADY_RATE), ..job })?;
     let title =

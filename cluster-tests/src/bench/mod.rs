@@ -21,6 +21,7 @@ mod rabbitmq;
 mod rebalance;
 mod restarts;
 mod results;
+mod serial;
 mod streams;
 mod usage;
 mod workloads;

@@ -21,6 +21,7 @@ pub enum Metric {
     Speed,
     Bandwidth,
     Cpu,
+    Serial,
     Latency,
     Request,
     Connect,
@@ -30,10 +31,11 @@ pub enum Metric {
 }
 
 /// The tables in their order, with their titles.
-const METRICS: [(Metric, &str); 9] = [
+const METRICS: [(Metric, &str); 10] = [
     (Metric::Speed, "Throughput (messages/s)"),
     (Metric::Bandwidth, "Acknowledged throughput (MB/s)"),
     (Metric::Cpu, "CPU per message (µs)"),
+    (Metric::Serial, "Serial CPU per message (µs)"),
     (Metric::Latency, "Latency (ms)"),
     (Metric::Request, "Request latency (ms)"),
     (Metric::Connect, "CPU per connect and disconnect (µs)"),
@@ -182,6 +184,8 @@ impl Results {
             if rows.is_empty() {
                 continue;
             }
+            let columns = brokers.iter().copied().filter(|broker| !self.rows(metric, &[broker]).is_empty());
+            let brokers = Vec::from_iter(columns);
             let has_value = |ratio: &&Ratio| {
                 brokers.contains(&ratio.of.as_str())
                     && rows.iter().any(|row| self.ratio(metric, row, ratio).is_some())

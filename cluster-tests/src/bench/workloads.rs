@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::brokers::Broker;
 use super::results::{Metric, Results, Sample};
+use super::serial::SerialTimer;
 use super::{durable_fleet, links};
 use crate::attack::Process;
 use crate::load::{self, CpuTimer, Engine, Fleet, Idle, Job, Measured, Shape, Subscribed, WARM_UP};
@@ -244,12 +245,15 @@ impl Publish {
     fn measure(self, broker: &Broker, time: Duration) -> io::Result<Vec<Sample>> {
         let mut engine = Engine::connect(self.job(broker)?)?;
         engine.drive(WARM_UP.min(time / 4))?;
+        let is_bulk = matches!(self.shape, Shape::Scatter(..)) && self.rate.is_none();
+        let serial = is_bulk.then(|| SerialTimer::start(broker));
         let (title, measured) = (self.title(), engine.measure(time, &broker.pids)?);
         let rates = |title: &str, measured: &Measured| {
             let speed = self.rate.is_none().then(|| (Metric::Speed, title.to_owned(), measured.per_second()));
             speed.into_iter().chain([(Metric::Cpu, title.to_owned(), measured.cpu_us())])
         };
         let mut samples = Vec::from_iter(rates(&title, &measured));
+        samples.extend(serial.and_then(|timer| timer.sample(&title, &measured)));
         // With many messages in flight in a closed loop, latency only restates the throughput.
         if self.rate.is_some() || matches!(self.shape, Shape::Pairs(..=8)) {
             let times = [("p50", measured.p50_us), ("p99", measured.p99_us)];

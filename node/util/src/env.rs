@@ -45,6 +45,15 @@ pub fn boot_ms() -> u64 {
     u64::try_from(now.tv_sec).unwrap_or(0) * 1000 + u64::try_from(now.tv_nsec).unwrap_or(0) / 1_000_000
 }
 
+/// The CPU time of this thread, for metrics; zero in a simulation. It takes a system call.
+pub fn thread_cpu_time() -> Duration {
+    if cfg!(feature = "simulation") {
+        return Duration::ZERO;
+    }
+    let spent = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(spent).unwrap_or_default()
+}
+
 /// Milliseconds of wall time since the Unix epoch. Only for what leaves the node (token expiry,
 /// timestamps) or spans its restarts (how long all nodes were down); never for measuring a duration.
 #[expect(clippy::disallowed_methods, reason = "this is the one place")]

@@ -45,6 +45,8 @@ pub struct Machine {
     /// The newest finished snapshot; builders finish on tasks of their own.
     current: Arc<Mutex<Option<Finished>>>,
     growth: Arc<LogGrowth>,
+    /// Spent on packs since the start of the process.
+    cpu_time: Arc<Mutex<Duration>>,
     applied: Option<LogId>,
     /// The index of `applied`, for those who wait for it.
     applied_index: watch::Sender<LogIndex>,
@@ -74,6 +76,7 @@ impl Machine {
             snapshots,
             current,
             growth,
+            cpu_time: Arc::default(),
             applied: None,
             applied_index,
             membership,
@@ -95,6 +98,10 @@ impl Machine {
 
     pub(super) fn growth(&self) -> Arc<LogGrowth> {
         self.growth.clone()
+    }
+
+    pub(super) fn cpu_time(&self) -> Arc<Mutex<Duration>> {
+        self.cpu_time.clone()
     }
 
     /// The last log index applied on this node, and its changes.
@@ -181,6 +188,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     if let Some(log) = &self.log {
                         packed = log.take_prefetched(entry.log_id, packed, &mut reread).await?;
                     }
+                    let cpu_before = env::thread_cpu_time();
                     let pack = decoder.decode(entry.log_id, &packed);
                     if let Some(Some(Ok((next, _)))) = Pin::new(&mut entries).peek().now_or_never()
                         && let EntryPayload::Normal(packed) = &next.payload
@@ -188,6 +196,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                         decoder.decode_ahead(next.log_id, packed);
                     }
                     commands += self.apply_pack(entry.log_id, pack)?;
+                    *self.cpu_time.lock() += env::thread_cpu_time().saturating_sub(cpu_before);
                     bytes += packed.0.len();
                     self.growth.applied(entry.log_id.index, packed.0.len());
                 }

@@ -148,6 +148,7 @@ struct Inner {
     proposer: Proposer,
     log: LogStore,
     compactor: Arc<Compactor>,
+    apply_cpu_time: Arc<Mutex<Duration>>,
     eraser: Arc<Eraser>,
     route: watch::Receiver<Route>,
     applied: watch::Receiver<LogIndex>,
@@ -189,6 +190,7 @@ impl Node {
         let answers = Arc::new(Answers::default());
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
         let (announced, resets, snapshots) = (network.announced(), network.resets(), machine.snapshots());
+        let apply_cpu_time = machine.cpu_time();
         let (growth, applied, catch_ups) = (machine.growth(), machine.applied_changes(), network.catch_ups());
         let log_writes = log.writes.clone();
         let raft = env::spawn_on(
@@ -270,6 +272,7 @@ impl Node {
             proposer,
             log: store,
             compactor,
+            apply_cpu_time,
             eraser,
             route,
             applied,
@@ -430,6 +433,11 @@ impl Node {
         };
         // openraft updates its metrics after it has passed a commit on to replication and to the state machine.
         reported.max(self.0.announced.index()).max(self.applied_index())
+    }
+
+    /// The CPU time that this node has spent applying entries.
+    pub fn apply_cpu_time(&self) -> Duration {
+        *self.0.apply_cpu_time.lock()
     }
 
     /// Counts of this node's snapshots.

@@ -171,6 +171,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         "Duration of Raft log writes, including fsync",
         |c, to| to.set_durations(&c.member.log_writes),
     ),
+    Entry::counter(
+        "rookery_apply_cpu_seconds_total",
+        "CPU time spent applying the Raft log. This is serial: at a rate near 1, more cores do not help",
+        |c, to| to.set(c.member.raft.apply_cpu_time().as_secs_f64()),
+    ),
     Entry::gauge("rookery_snapshot_bytes", "Size of the latest snapshot", |c, to| {
         to.set(c.snapshots.bytes);
     }),
