@@ -1,5 +1,5 @@
-//! The publishes whose writes to memory `scripts/test sharing` traces. Each of several loops has a publisher and its
-//! subscriber. The loops take turns, and the trace shows by [`MARK`] which of them runs.
+//! The connects and publishes whose writes to memory `scripts/test sharing` traces. Each of several loops has its own
+//! clients. The loops take turns, and the trace shows by [`MARK`] which of them runs.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +14,10 @@ use super::reading::Believing;
 use super::*;
 
 const LOOPS: usize = 16;
-/// Publishes of each loop that are traced.
+/// Operations of each loop that are traced.
 const TIMES: usize = 16;
 
-/// Written when a loop begins and ends its traced publishes.
+/// Written when a loop begins and ends its traced operations.
 static MARK: AtomicU64 = AtomicU64::new(0);
 
 struct Pair {
@@ -91,23 +91,23 @@ async fn pairs(bench: &mut Bench, subscribers_on: NodeId, expiry_s: u32, prefix:
     pairs
 }
 
-/// Runs `work` on a loop for each pair, with the number of messages.
-fn trace(name: &str, pairs: &mut [Pair], work: impl Fn(&mut Pair, usize) + Sync) {
+/// Runs `work` on a loop for each of `loops`, with the number of operations.
+fn trace<T: Send>(name: &str, loops: &mut [T], work: impl Fn(&mut T, usize) + Sync) {
     println!("traced {TIMES} {name}");
-    take_turns(pairs, &work);
+    take_turns(loops, &work);
 }
 
 /// Each thread spawns the next after its turn, and joins it. So none gets the stack or the heap of another, and no
 /// synchronization shows up in the trace.
-fn take_turns(pairs: &mut [Pair], work: &(dyn Fn(&mut Pair, usize) + Sync)) {
-    let Some((pair, others)) = pairs.split_last_mut() else { return };
+fn take_turns<T: Send>(loops: &mut [T], work: &(dyn Fn(&mut T, usize) + Sync)) {
+    let Some((own, others)) = loops.split_last_mut() else { return };
     std::thread::scope(|scope| {
         scope.spawn(|| {
             sharded::become_loop(others.len());
             // A connection's first message allocates what the others use.
-            work(pair, 1);
+            work(own, 1);
             MARK.store(1, Ordering::SeqCst);
-            work(pair, TIMES);
+            work(own, TIMES);
             MARK.store(0, Ordering::SeqCst);
             take_turns(others, work);
         });
@@ -123,6 +123,21 @@ fn trace_local(subscriber: &str, pairs: &mut [Pair], qos: QoS) {
     });
 }
 
+/// Traces CONNECT packets up to the proposal of their claims. `apply` does the rest, on its own thread.
+async fn trace_connects(bench: &mut Bench) {
+    let mut loops = Vec::from_iter((0..LOOPS).map(|number| (number, Vec::with_capacity(1 + TIMES))));
+    trace("connects", &mut loops, |(number, clients), times| {
+        for _ in 0..times {
+            let client_id = &format!("client-{number}-{}", clients.len());
+            clients.push(bench.dial(A, &Connect { client_id, ..Connect::new(Version::V5) }));
+        }
+    });
+    bench.settle().await;
+    for mut client in loops.into_iter().flat_map(|(_, clients)| clients) {
+        assert_eq!(client.take(), ["CONNACK 00"]);
+    }
+}
+
 fn log_in_to(bench: &mut Bench, node: NodeId, tenant: Option<Tenant>) {
     let chain = Chain::new(vec![Box::new(Believing(tenant))]);
     bench.set_access(node, Access::new(true).with_authenticators(chain));
@@ -134,6 +149,7 @@ async fn loops_publish() {
     println!("mark {:p}, loops {LOOPS}", &MARK);
     sharded::expect_loops(LOOPS);
     let mut bench = Bench::without_network(2).await;
+    trace_connects(&mut bench).await;
     [A, B].into_iter().for_each(|node| log_in_to(&mut bench, node, None));
 
     let mut remote = pairs(&mut bench, B, 0, "").await;
@@ -149,8 +165,7 @@ async fn loops_publish() {
 
     let mut persistent = pairs(&mut bench, A, KEPT, "").await;
     trace_local("a persistent session", &mut persistent, Q0);
-    // At QoS 1 the messages go through the log, which all loops share. So only their acknowledgements are traced.
-    persistent.iter_mut().for_each(|pair| pair.publish(Q1, 1 + TIMES));
+    trace("logged publishes", &mut persistent, |pair, times| pair.publish(Q1, times));
     bench.settle().await;
     persistent.iter_mut().for_each(|pair| assert_eq!(pair.receive(), 1 + TIMES));
     trace("PUBACKs of a persistent session on this node", &mut persistent, Pair::acknowledge);
