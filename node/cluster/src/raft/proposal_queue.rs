@@ -30,7 +30,8 @@ pub const MAX_PART_BYTES: usize = (1 << 20) + (128 << 10);
 /// After a busy pack, or while several are in flight, the next one waits this long to fill up.
 pub const LINGER: Duration = Duration::from_millis(2);
 /// Replaces [`LINGER`] while a busy pack is in flight. Commits are that slow on busy cores, where fewer entries help most.
-const LINGER_IN_FLIGHT: Duration = Duration::from_millis(4);
+/// It also applies to a steady trickle, which would otherwise pay for an entry every few commands.
+const LONG_LINGER: Duration = Duration::from_millis(4);
 /// After any pack, one of patient commands waits this long: an entry of the log costs many times what a command in it
 /// does.
 pub const PATIENCE: Duration = Duration::from_millis(1);
@@ -82,6 +83,8 @@ pub struct ProposalQueue {
     last_busy: bool,
     /// The commands of the last applied pack, less those queued since. Clients that wait for each outcome send no more.
     awaited: usize,
+    /// The last applied pack had too few commands to amortize its entry.
+    is_trickle: bool,
     /// The number of patient commands in the last pack.
     last_patient: usize,
     /// No command is accepted, except for the first one of a new epoch.
@@ -142,6 +145,7 @@ impl ProposalQueue {
             max_bytes: MAX_WAITING_BYTES,
             last_busy: false,
             awaited: 0,
+            is_trickle: false,
             last_patient: 0,
             paused: false,
             last_sealed: None,
@@ -340,8 +344,9 @@ impl ProposalQueue {
 
     fn linger(&self) -> Duration {
         match self.unapplied.len() {
+            0 if self.last_busy && self.awaited > 0 && self.is_trickle => LONG_LINGER,
             0 if self.last_busy && self.awaited > 0 => LINGER,
-            1.. if self.last_busy => LINGER_IN_FLIGHT,
+            1.. if self.last_busy => LONG_LINGER,
             MIN_SLOTS.. => LINGER,
             _ => Duration::ZERO,
         }
@@ -423,6 +428,7 @@ impl ProposalQueue {
         self.commits.observe(latency);
         self.window.applied(sent.flight, latency);
         self.awaited = sent.waiters.len();
+        self.is_trickle = sent.waiters.len() < SUSTAINED_COMMANDS.end;
         self.commands -= sent.waiters.len();
         self.bytes -= sent.bytes;
         Some(sent.waiters)

@@ -140,7 +140,8 @@ fn patience_grows_only_while_it_amortizes_the_entry() {
         push_patient(&mut queue);
         assert_eq!(queue.next_packs(now), (vec![], Some(now + wait)), "after {commands}");
         push(&mut queue, 8);
-        assert_eq!(queue.next_packs(now + LINGER).0.len(), 1, "other commands do not wait longer");
+        let linger = queue.linger();
+        assert_eq!(queue.next_packs(now + linger).0.len(), 1, "other commands only linger");
     }
 }
 
@@ -227,10 +228,22 @@ fn only_a_busy_proposer_lingers() {
     push(&mut queue, 9);
     let (packs, until) = queue.next_packs(now);
     assert!(packs.is_empty());
-    assert_eq!(until, Some(now + LINGER_IN_FLIGHT));
+    assert_eq!(until, Some(now + LONG_LINGER));
     queue.applied(3, 2, now);
-    assert_eq!(queue.next_packs(now), (vec![], Some(now + LINGER)));
-    assert_eq!(queue.next_packs(now + LINGER).0.len(), 1);
+    assert_eq!(queue.next_packs(now + LONG_LINGER).0.len(), 1);
+}
+
+#[test]
+fn only_a_trickle_lingers_long_after_its_pack_is_applied() {
+    for (commands, linger) in [(4, LONG_LINGER), (15, LONG_LINGER), (16, LINGER)] {
+        let now = Instant::now();
+        let mut queue = opened(now);
+        (0..commands).for_each(|n| push(&mut queue, n));
+        assert_eq!(queue.next_packs(now).0.len(), 1);
+        queue.applied(3, 1, now);
+        push(&mut queue, 99);
+        assert_eq!(queue.next_packs(now), (vec![], Some(now + linger)), "after {commands}");
+    }
 }
 
 #[test]
