@@ -31,17 +31,18 @@ fn silence(at: &Site) -> Outcome {
     let topic = at.topic();
     let mut subscriber = at.subscriber(&topic, 1)?;
     let options = at.options().keep_alive_s(1).will(Will::new(&topic, "gone", 1));
+    let dialed = Instant::now();
     let mut client = Client::connect(at.near(), &options)?;
-    let since = Instant::now();
+    let accepted = Instant::now();
     match client.ending(SOON)? {
         Error::Disconnected(0x8d) if at.is_v5() => {}
         Error::Closed if !at.is_v5() => {}
         other => panic!("ended with {other}"),
     }
-    let took = since.elapsed();
-    // The broker received the last packet shortly before the CONNACK arrived here.
-    let (least, most) = (Duration::from_millis(1_300), Duration::from_millis(2_500));
-    assert!(took > least && took < most, "closed after {took:?}");
+    // The keep-alive starts between these two moments, which are far apart on a busy machine.
+    let (at_most, at_least) = (dialed.elapsed(), accepted.elapsed());
+    assert!(at_most > Duration::from_millis(1_400), "closed {at_most:?} after the CONNECT");
+    assert!(at_least < Duration::from_millis(2_500), "closed {at_least:?} after the CONNACK");
     assert_eq!(at.recv(&mut subscriber)?.text(), "gone");
     Ok(())
 }
