@@ -196,7 +196,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                         decoder.decode_ahead(next.log_id, packed);
                     }
                     commands += self.apply_pack(entry.log_id, pack)?;
-                    *self.cpu_time.lock() += env::thread_cpu_time().saturating_sub(cpu_before);
+                    let spent = env::thread_cpu_time().saturating_sub(cpu_before);
+                    *self.cpu_time.lock() += spent;
                     bytes += packed.0.len();
                     self.growth.applied(entry.log_id.index, packed.0.len());
                 }
