@@ -75,7 +75,7 @@ impl Keys {
     pub(crate) fn of(record: &Record) -> Self {
         let addresses: SmallVec<_> = record.targets.iter().map(|target| target.address()).collect();
         let topic_hash =
-            if addresses.iter().any(is_in_stream) { topic_hash(&record.message.topic) } else { 0 };
+            if addresses.iter().any(is_in_stream) { topic_hash(record.message.topic()) } else { 0 };
         Self { offset: record.offset, addresses, topic_hash }
     }
 

@@ -163,8 +163,8 @@ impl StateAdmission {
         // Such a will outlives its connection as a new retained message.
         let leaves_retained = claim.will.as_ref().is_some_and(|will| {
             will.message.retain
-                && !will.message.payload.is_empty()
-                && state.retained().get(&will.message.topic).is_none()
+                && !will.message.payload().is_empty()
+                && state.retained().get(will.message.topic()).is_none()
         });
         let is_transient = sessions.has_session(&claim.client) || (claim.expiry_s == 0 && !leaves_retained);
         if is_transient && !leaves_retained && cost <= CONNECTION_BYTES {

@@ -51,7 +51,7 @@ impl Replica for Applier {
         let are_many = || self.0.node.clients.len() > ONLINE_MAX;
         if let Some(message) = command.published() {
             return are_many()
-                && self.0.index.read().matches(&message.topic).iter().any(Recipients::are_many);
+                && self.0.index.read().matches(message.topic()).iter().any(Recipients::are_many);
         }
         match command.operation() {
             // Wills, messages that are due, and whatever closes connections.

@@ -92,13 +92,15 @@ impl Session {
             Packet::Publish(publish) => {
                 if self.receipts.received(&publish, version, &mut out) {
                     let message = Message {
-                        topic: publish.topic.into(),
-                        payload: publish.payload.into(),
-                        properties: publish.forward_properties().into_owned().into(),
+                        content: mqtt::Content::new(
+                            publish.topic,
+                            publish.payload,
+                            &publish.forward_properties(),
+                            "",
+                        ),
                         qos: publish.qos,
                         retain: publish.retain,
                         expires_at_ms: 0,
-                        publisher: "".into(),
                     };
                     delivery = Some(Delivery { message, dup: publish.dup });
                 }

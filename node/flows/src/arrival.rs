@@ -112,15 +112,15 @@ impl Arrival {
 
     /// The client that has published it. `None`: it is an event, or a message of a flow or of the API.
     pub(crate) fn client(&self) -> Option<&str> {
-        let publisher = &*self.message.publisher;
+        let publisher = self.message.publisher();
         (self.event.is_none() && !publisher.is_empty() && !publisher.starts_with(CLIENT_PREFIX))
             .then_some(publisher)
     }
 
     /// The tenant that it is charged to: that of its topic, or else of its user or client.
     pub fn tenant(&self) -> Option<&str> {
-        let mut names = self.username.iter().chain([&self.message.publisher]);
-        tenant::of_topic(&self.message.topic)
+        let mut names = self.username.as_deref().into_iter().chain([self.message.publisher()]);
+        tenant::of_topic(self.message.topic())
             .or_else(|| Some(names.find_map(|name| tenant::split_name(name))?.0))
     }
 
@@ -139,13 +139,14 @@ impl Arrival {
 
     /// `fields`: what [`Self::fields`] has returned.
     pub fn input<'a>(&'a self, id: &'a str, node: &'a str, fields: Option<&'a Value>) -> Input<'a> {
-        let Message { topic, payload, properties, qos, retain, publisher, .. } = &*self.message;
+        let mqtt::Publication { topic, payload, properties, qos, retain, publisher, .. } =
+            self.message.borrow();
         Input {
             id,
             topic,
             payload,
-            qos: *qos,
-            retain: *retain,
+            qos,
+            retain,
             properties,
             client_id: publisher,
             username: self.username.as_deref(),

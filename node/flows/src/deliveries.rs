@@ -33,22 +33,17 @@ impl Deliveries {
     pub fn into_arrivals(self) -> impl Iterator<Item = Arrival> {
         let Self { events: DeliveryEvents { name, message, recipients }, at_ms, address } = self;
         // Events are outside tenants, so all their names are global.
-        let global = stamps::translate(&message.properties, tenant::of_topic(&message.topic), None);
-        let event = Arc::new(Message {
-            properties: global.map_or_else(|| message.properties.clone(), Into::into),
-            topic: name.into(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            expires_at_ms: 0,
-            ..Message::clone(&message)
-        });
+        let global = stamps::translate(message.properties(), tenant::of_topic(message.topic()), None);
+        let properties = global.as_deref().unwrap_or(message.properties());
+        let content = mqtt::Content::new(name, message.payload(), properties, message.publisher());
+        let event = Arc::new(Message { content, qos: QoS::AtMostOnce, retain: false, expires_at_ms: 0 });
         recipients.into_iter().map(move |recipient| {
             let Recipient { client, username, qos, retain, dup, ack_properties } = recipient;
             let mut fields = json!({
                 "clientid": &*client,
-                "from_clientid": message.publisher,
-                "from_username": stamps::username(&event.properties),
-                "topic": message.topic,
+                "from_clientid": message.publisher(),
+                "from_username": stamps::username(event.properties()),
+                "topic": message.topic(),
                 "qos": qos as u8,
                 "retain": retain,
                 "flags": { "retain": retain, "dup": dup },

@@ -44,7 +44,7 @@ pub fn seal(client_id: &str, waiting: &Waiting, reason: Option<&str>) -> Arc<Mes
     let mut properties = Vec::new();
     for (name, value) in [
         (REASON, reason.as_deref()),
-        (CLIENT_ID, Some(&message.publisher)),
+        (CLIENT_ID, Some(message.publisher())),
         (USERNAME, username.as_deref()),
         (ADDRESS, address.as_deref()),
         (TIMESTAMP, Some(&at_ms.to_string())),
@@ -60,31 +60,25 @@ pub fn seal(client_id: &str, waiting: &Waiting, reason: Option<&str>) -> Arc<Mes
             properties.append(&mut one);
         }
     }
-    properties.extend_from_slice(&message.properties);
-    Arc::new(Message {
-        topic: message.topic.clone(),
-        payload: match event {
-            None => message.payload.clone(),
-            Some(fields) if message.payload.is_empty() => fields.as_bytes().into(),
-            Some(fields) => [fields.as_bytes(), &message.payload].join(&b'\n').into(),
-        },
-        properties: properties.into(),
-        qos: message.qos,
-        retain: message.retain,
-        expires_at_ms: 0,
-        publisher: client_id.into(),
-    })
+    properties.extend_from_slice(message.properties());
+    let payload: &[u8] = match event {
+        None => message.payload(),
+        Some(fields) if message.payload().is_empty() => fields.as_bytes(),
+        Some(fields) => &[fields.as_bytes(), message.payload()].join(&b'\n'),
+    };
+    let content = mqtt::Content::new(message.topic(), payload, &properties, client_id);
+    Arc::new(Message { content, qos: message.qos, retain: message.retain, expires_at_ms: 0 })
 }
 
 /// Reads a message of the queue of the flow `client_id`. `id` and `at_ms` apply unless it is an envelope.
 pub fn open(client_id: &str, id: Id, at_ms: u64, message: Arc<Message>) -> Waiting {
-    let sealed = (*message.publisher == *client_id).then(|| unseal(&message)).flatten();
+    let sealed = (message.publisher() == client_id).then(|| unseal(&message)).flatten();
     sealed.unwrap_or_else(|| Waiting::unfiltered(id, Arc::new(Arrival::new(at_ms, message))))
 }
 
 /// As [`open`], for the record at this `offset` of the message store.
 pub fn open_stored(client_id: &str, id: Id, at_ms: u64, message: Arc<Message>, offset: u64) -> Waiting {
-    if *message.publisher == *client_id || Topic::parse(&message.topic).is_none() {
+    if message.publisher() == client_id || Topic::parse(message.topic()).is_none() {
         return open(client_id, id, at_ms, message);
     }
     let birth_position = Some(BirthPosition::Offset(offset));
@@ -95,14 +89,13 @@ pub fn open_stored(client_id: &str, id: Id, at_ms: u64, message: Arc<Message>, o
 pub fn localized(letter: &Message, tenant: &Tenant) -> Option<Arc<Message>> {
     let waiting = unseal(letter)?;
     let arrival = Arc::new(crate::tenancy::localize(tenant, &waiting.arrival));
-    let mut local = seal(&letter.publisher, &Waiting { arrival, ..waiting }, reason(letter));
-    Arc::make_mut(&mut local).topic = tenant.mount(&local.topic).into();
-    Some(local)
+    let local = seal(letter.publisher(), &Waiting { arrival, ..waiting }, reason(letter));
+    Some(Arc::new(local.with_topic(&tenant.mount(local.topic()))))
 }
 
 /// Why a flow has made this message a dead letter.
 pub fn reason(letter: &Message) -> Option<&str> {
-    match Properties::new(&letter.properties).next()? {
+    match Properties::new(letter.properties()).next()? {
         Property::UserProperty(REASON, why) => Some(why),
         _ => None,
     }
@@ -111,7 +104,7 @@ pub fn reason(letter: &Message) -> Option<&str> {
 /// The properties of a dead letter for its readers, who could not tell the publisher's from the envelope's of the same
 /// name. The stored ones stay as they are, for a redrive.
 pub fn unambiguous_properties(letter: &Message) -> Vec<u8> {
-    let (mut all, mut properties) = (Properties::new(&letter.properties), Vec::new());
+    let (mut all, mut properties) = (Properties::new(letter.properties()), Vec::new());
     for property in all.by_ref() {
         let is_last = matches!(property, Property::UserProperty(ID, _));
         // It was decoded from this form, so it fits.
@@ -128,7 +121,7 @@ fn unseal(envelope: &Message) -> Option<Waiting> {
     let (mut publisher, mut username, mut address) = ("", None, None);
     let (mut at_ms, mut is_event, mut delivered) = (0, false, None);
     let (mut birth_position, mut expires_at_ms) = (None, 0);
-    let mut all = Properties::new(&envelope.properties);
+    let mut all = Properties::new(envelope.properties());
     let id = loop {
         let Property::UserProperty(name, value) = all.next()? else { return None };
         match name {
@@ -147,13 +140,15 @@ fn unseal(envelope: &Message) -> Option<Waiting> {
     let mut properties = Vec::new();
     all.try_for_each(|property| encode::property(&mut properties, property)).ok()?;
     // Compact JSON has no newline.
-    let mut parts = envelope.payload.splitn(if is_event { 2 } else { 1 }, |byte| *byte == b'\n');
+    let mut parts = envelope.payload().splitn(if is_event { 2 } else { 1 }, |byte| *byte == b'\n');
     let event = is_event.then(|| String::from_utf8_lossy(parts.next().unwrap_or_default()).into());
     let message = Message {
-        topic: envelope.topic.clone(),
-        payload: parts.next().unwrap_or_default().into(),
-        properties: properties.into(),
-        publisher: publisher.into(),
+        content: mqtt::Content::new(
+            envelope.topic(),
+            parts.next().unwrap_or_default(),
+            &properties,
+            publisher,
+        ),
         expires_at_ms,
         ..*envelope
     };
@@ -198,7 +193,7 @@ mod tests {
         for (name, value) in [(DELIVERED, "0:0-9"), (ID, "7-7-7")] {
             encode::user_property(&mut properties, name, value).expect("short");
         }
-        let publish = arrival(Message { properties: properties.into(), retain: true, ..message("t", "p") });
+        let publish = arrival(Message { retain: true, ..message("t", "p") }.with_properties(&properties));
         let event = Arrival {
             username: Some("ann".into()),
             address: Some("192.0.2.1".into()),
@@ -220,7 +215,7 @@ mod tests {
                 Properties::new(&shown).filter(|property| matches!(property, Property::UserProperty(ID, _)));
             assert_eq!(
                 (ids.count(), Properties::new(&shown).count()),
-                (1, Properties::new(&letter.properties).count())
+                (1, Properties::new(letter.properties()).count())
             );
             assert_eq!(open(FLOW, ID_OF_RECORD, 5, letter), Waiting { is_redriven: true, ..waiting });
         }
@@ -229,8 +224,7 @@ mod tests {
     #[test]
     fn a_client_cannot_forge_one() {
         let waiting = Waiting::matched(Id::default(), Arc::new(arrival(message("t", "p"))));
-        let forged =
-            Arc::new(Message { publisher: "c2".into(), ..Message::clone(&seal(FLOW, &waiting, None)) });
+        let forged = Arc::new(seal(FLOW, &waiting, None).with_publisher("c2"));
         let opened = open(FLOW, ID_OF_RECORD, 5, forged.clone());
         assert_eq!(opened, Waiting::unfiltered(ID_OF_RECORD, Arc::new(Arrival::new(5, forged))));
     }

@@ -316,14 +316,16 @@ impl Reader {
             clock.clock_ms() + left_ms
         });
         let message = Message {
-            topic: topic.into(),
-            payload: payload.into(),
             // Another system cannot vouch for a sender.
-            properties: session::stamps::strip(&properties).unwrap_or(properties).into(),
+            content: mqtt::Content::new(
+                &topic,
+                &payload,
+                &session::stamps::strip(&properties).unwrap_or(properties),
+                &key,
+            ),
             qos,
             retain,
             expires_at_ms,
-            publisher: key.into(),
         };
         let at_ms = if at_ms == 0 { read_at_ms } else { at_ms };
         let arrival = Arrival { birth_position, ..Arrival::new(at_ms, Arc::new(message)) };

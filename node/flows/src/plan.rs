@@ -166,11 +166,11 @@ impl Plan {
     pub fn provenance(&self, waiting: &Waiting, arrival: &Arrival, fields: Option<&Value>) -> Provenance {
         let message = &*arrival.message;
         if self.inlet.is_some() {
-            return Provenance::trusted(&message.properties, 0);
+            return Provenance::trusted(message.properties(), 0);
         }
         // The view hides flows outside the tenant, and its clients may have any local ID.
-        if waiting.arrival.message.publisher.starts_with(CLIENT_PREFIX) {
-            return Provenance::trusted(&message.properties, 1);
+        if waiting.arrival.message.publisher().starts_with(CLIENT_PREFIX) {
+            return Provenance::trusted(message.properties(), 1);
         }
         // A delivery event has the payload and properties of its message, and the topic in a field.
         let topic = match fields {
@@ -179,8 +179,8 @@ impl Plan {
         };
         let topic = topic.map(|(_, topic)| topic.to_text());
         let content =
-            Content { topic: topic.as_deref().unwrap_or(&message.topic), payload: &message.payload };
-        Provenance::of_client(self.context.sealer.as_deref(), content, &message.properties)
+            Content { topic: topic.as_deref().unwrap_or(message.topic()), payload: message.payload() };
+        Provenance::of_client(self.context.sealer.as_deref(), content, message.properties())
     }
 
     /// Why this node cannot use the definition.

@@ -58,13 +58,10 @@ pub trait Publish: Send + Sync {
 /// A message of a flow about one of its messages.
 fn message(client_id: &str, topic: &str, payload: Vec<u8>, properties: Vec<u8>) -> Message {
     Message {
-        topic: topic.into(),
-        payload: payload.into(),
-        properties: properties.into(),
+        content: mqtt::Content::new(topic, &payload, &properties, client_id),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: client_id.into(),
     }
 }
 
@@ -96,7 +93,7 @@ impl Republish {
                 Arc::make_mut(message).expires_at_ms = publish.clock_ms() + left_ms;
             }
             match message {
-                Ok(message) if tenant::of_topic(final_topic(&message.topic)).is_some_and(is_retired) => {
+                Ok(message) if tenant::of_topic(final_topic(message.topic())).is_some_and(is_retired) => {
                     report.reject(row, "its tenant was removed after the message arrived");
                 }
                 Err(why) => report.reject(row, why),
@@ -144,16 +141,16 @@ pub(crate) fn dead_letter(
         "flow": split_name(&flow.name).1,
         "reason": why,
         "id": id.to_string(),
-        "clientid": original.publisher,
-        "topic": original.topic,
+        "clientid": original.publisher(),
+        "topic": original.topic(),
         "timestamp": arrival.at_ms,
     });
     if let Some(fields) = &arrival.event {
         letter["event"] = serde_json::from_str(fields).unwrap_or_default();
     } else if with_payload {
-        match std::str::from_utf8(&original.payload) {
+        match std::str::from_utf8(original.payload()) {
             Ok(text) => letter["payload"] = text.into(),
-            Err(_) => letter["payload_base64"] = STANDARD.encode(&original.payload).into(),
+            Err(_) => letter["payload_base64"] = STANDARD.encode(original.payload()).into(),
         }
     }
     let mut text = letter.to_string();

@@ -112,7 +112,7 @@ impl Republish {
             .topic
             .as_ref()
             .map_or(tenant::split_name(&self.prefix).is_some(), TopicTemplate::has_fixed_tenant);
-        tenant::of_topic(final_topic(&message.topic)).filter(|_| !is_fixed && self.tenant.is_none())
+        tenant::of_topic(final_topic(message.topic())).filter(|_| !is_fixed && self.tenant.is_none())
     }
 
     fn topic(&self, item: &Item) -> Result<String, String> {
@@ -170,13 +170,10 @@ impl Republish {
             (topic, translated)
         };
         Ok(Arc::new(Message {
-            topic: topic.into(),
-            payload: payload.into(),
-            properties: translated.unwrap_or(properties).into(),
+            content: mqtt::Content::new(&topic, &payload, &translated.unwrap_or(properties), client_id),
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
             expires_at_ms: 0,
-            publisher: client_id.into(),
         }))
     }
 }
@@ -260,10 +257,10 @@ mod tests {
                 ..Item::default()
             };
             let message = take(topic, options, true).expect(topic).message("$flow/f", &item).expect(topic);
-            let properties = ForwardProperties::from_wire(&message.properties).expect("properties");
-            let payload = String::from_utf8_lossy(&message.payload);
+            let properties = ForwardProperties::from_wire(message.properties()).expect("properties");
+            let payload = String::from_utf8_lossy(message.payload());
             let has_type = properties.content_type().is_some();
-            assert_eq!((&*message.topic, &*payload, message.qos, message.retain, has_type), expected);
+            assert_eq!((message.topic(), &*payload, message.qos, message.retain, has_type), expected);
             assert!(properties.user_properties().iter().eq([("a", "1")]));
         }
     }

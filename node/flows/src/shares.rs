@@ -197,13 +197,12 @@ impl Contention {
 
 #[cfg(test)]
 mod tests {
-    use mqtt::Message;
 
     use super::*;
     use crate::testing::{arrival, message};
 
     fn from(client: &str, user: Option<&str>) -> Arrival {
-        let message = Message { publisher: client.into(), ..message("t", "p") };
+        let message = message("t", "p").with_publisher(client);
         Arrival { username: user.map(Into::into), ..arrival(message) }
     }
 
@@ -258,9 +257,7 @@ mod tests {
 
     #[test]
     fn failing_tenants_always_leave_room_for_the_others() {
-        let of = |tenant: &str| {
-            arrival(Message { publisher: "".into(), ..message(&format!("$tenant/{tenant}/t"), "p") })
-        };
+        let of = |tenant: &str| arrival(message(&format!("$tenant/{tenant}/t"), "p").with_publisher(""));
         for failing in [1, 2, 40] {
             let mut shares = DeadLetterShares::new(100_000);
             shares.add(&of("calm"), 100);

@@ -28,13 +28,13 @@ const DEFERRED_AFTER_EXPENSIVE: u32 = 32;
 const TOO_BUSY: &str = "the node is too busy to evaluate flows for every message";
 
 /// The owner of a connection, or of a message whose publisher has none.
-fn owner(conn: Option<&Conn>, Message { topic, publisher, .. }: &Message) -> Owner {
-    if let Some(tenant) = tenant::of_topic(topic).filter(|_| conn.is_none()) {
+fn owner(conn: Option<&Conn>, message: &Message) -> Owner {
+    if let Some(tenant) = tenant::of_topic(message.topic()).filter(|_| conn.is_none()) {
         return Owner::Tenant(tenant.into());
     }
     match conn.and_then(Conn::principal) {
         Some(user) => Owner::User(user.name.clone()),
-        None => Owner::Client(conn.map_or(&**publisher, |conn| conn.client()).into()),
+        None => Owner::Client(conn.map_or(message.publisher(), |conn| conn.client()).into()),
     }
 }
 
@@ -103,12 +103,12 @@ impl FlowTap {
             };
             if is_event {
                 self.interests.each_for_event(
-                    &message.topic,
+                    message.topic(),
                     from.and_then(Conn::tenant).map(Tenant::name),
                     count,
                 );
             } else {
-                self.interests.each(&message.topic, false, count);
+                self.interests.each(message.topic(), false, count);
             }
         }
     }
@@ -214,7 +214,7 @@ impl Tap for FlowTap {
         let message = events.message.clone();
         let deliveries = Deliveries { events, at_ms: env::wall_ms(), address: self.address_of(to) };
         if !self.intake.push(Offer::Deliveries(deliveries), || owner(to, &message)) {
-            let tenant = tenant::of_topic(&message.topic);
+            let tenant = tenant::of_topic(message.topic());
             self.interests.each_for_event(name, tenant, |taker| taker.flow.counters.dropped(count, TOO_BUSY));
         }
     }
@@ -253,7 +253,7 @@ impl Sorter {
                     Offer::Arrival(arrival, handled) => self.sort(arrival, &handled),
                     // Events about receipts would multiply by the number of subscribers at every hop.
                     Offer::Deliveries(all)
-                        if self.interests.reads_deliveries(&all.events.message.publisher) => {}
+                        if self.interests.reads_deliveries(all.events.message.publisher()) => {}
                     Offer::Deliveries(all) => all.into_arrivals().for_each(|arrival| self.sort(arrival, &[])),
                 }
             }
@@ -270,7 +270,7 @@ impl Sorter {
         let mut id = name(*next).to_string();
         let offer = |taker: &Arc<Taker>| {
             let Taker { flow, plan, offered, deferred } = &**taker;
-            if *arrival.message.publisher == *flow.client_id
+            if *arrival.message.publisher() == *flow.client_id
                 || handled.contains(&flow.cluster_queue)
                 || offered.swap(*seen, Ordering::Relaxed) == *seen
             {
@@ -308,9 +308,9 @@ impl Sorter {
         };
         if fields.is_some() {
             let tenant = arrival.input("", "", fields.as_ref()).tenant();
-            interests.each_for_event(&arrival.message.topic, tenant, offer);
+            interests.each_for_event(arrival.message.topic(), tenant, offer);
         } else {
-            interests.each(&arrival.message.topic, false, offer);
+            interests.each(arrival.message.topic(), false, offer);
         }
     }
 }

@@ -3,9 +3,8 @@
 //! Messages wait in their global form. They are localized for the statement, and rows are mounted when they are published.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
-use mqtt::{Message, Tenant, tenant};
+use mqtt::{Tenant, tenant};
 use serde_json::{Map, Value};
 use session::stamps;
 
@@ -52,18 +51,21 @@ fn local_fields(tenant: &Tenant, fields: &str) -> Box<str> {
 
 /// A message or event of this cluster, as the tenant's clients would see it.
 pub(crate) fn localize(tenant: &Tenant, arrival: &Arrival) -> Arrival {
-    let mut message = Message::clone(&arrival.message);
-    let publisher = local_name(tenant, &message.publisher);
+    let message = arrival.message.borrow();
+    let publisher = local_name(tenant, message.publisher);
     let is_own_client = publisher.is_some() || arrival.event.is_some();
-    message.publisher = publisher.unwrap_or_default();
-    if arrival.event.is_some() {
-        let properties = stamps::translate(&message.properties, None, Some(tenant.name()));
-        message.properties = properties.map_or(message.properties, Into::into);
-    } else if let Some(topic) = tenant.unmount(&arrival.message.topic) {
-        message.topic = topic.into();
-    }
+    let (topic, properties) = match arrival.event {
+        Some(_) => (None, stamps::translate(message.properties, None, Some(tenant.name()))),
+        None => (tenant.unmount(message.topic), None),
+    };
+    let local = mqtt::Publication {
+        topic: topic.as_deref().unwrap_or(message.topic),
+        properties: properties.as_deref().unwrap_or(message.properties),
+        publisher: publisher.as_deref().unwrap_or_default(),
+        ..message
+    };
     Arrival {
-        message: Arc::new(message),
+        message: local.to_message(),
         username: arrival.username.as_ref().and_then(|user| local_name(tenant, user)),
         address: arrival.address.clone().filter(|_| is_own_client),
         event: arrival.event.as_ref().map(|fields| local_fields(tenant, fields)),

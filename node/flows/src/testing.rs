@@ -22,13 +22,10 @@ pub const LIMITS: Limits = Limits { memory_bytes: 64 << 20, disk_bytes: 1 << 30 
 
 pub fn message(topic: &str, payload: &str) -> Message {
     Message {
-        topic: topic.into(),
-        payload: payload.as_bytes().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new(topic, payload.as_bytes(), &[], "c1"),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: "c1".into(),
     }
 }
 
@@ -38,7 +35,7 @@ pub fn arrival(message: Message) -> Arrival {
 
 /// A message of `client` whose payload is its index.
 pub fn waiting(origin: Origin, index: u64, client: &str) -> Waiting {
-    let message = Message { publisher: client.into(), ..message("t", &index.to_string()) };
+    let message = message("t", &index.to_string()).with_publisher(client);
     let id = Id { node: origin.node, epoch: origin.epoch, index };
     Waiting::matched(id, Arc::new(arrival(message)))
 }
@@ -333,7 +330,7 @@ impl Published {
         loop {
             let changed = self.changed.notified();
             let text = |message: &Arc<Message>| {
-                (message.topic.to_string(), String::from_utf8_lossy(&message.payload).into_owned())
+                (message.topic().to_string(), String::from_utf8_lossy(message.payload()).into_owned())
             };
             let all: Vec<_> = self.messages.lock().iter().map(text).collect();
             if all.len() >= count {

@@ -140,7 +140,7 @@ impl Replicas {
             | Command::Progress { client, incarnation: of @ 0, .. } => *of = present(client),
             Command::Publish(Publish { message, fence: Some(of @ 0), .. })
             | Command::Publish(Publish { message, exactly_once: Some((of @ 0, _)), .. }) => {
-                *of = present(&Arc::from(&*message.publisher));
+                *of = present(&Arc::from(message.publisher()));
             }
             _ => {}
         }

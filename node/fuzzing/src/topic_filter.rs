@@ -103,13 +103,10 @@ fn naive_valid_filter(text: &str) -> bool {
 fn retaining(names: &BTreeSet<&str>) -> State {
     let publish = |name: &&str| {
         let message = Message {
-            topic: (*name).into(),
-            payload: b"x".as_slice().into(),
-            properties: Box::default(),
+            content: mqtt::Content::new(name, b"x", &[], ""),
             qos: QoS::AtMostOnce,
             retain: true,
             expires_at_ms: 0,
-            publisher: Box::default(),
         };
         Command::Publish(Publish::new(Arc::new(message)))
     };
@@ -128,7 +125,7 @@ pub(super) fn retained_topics(state: &State, filter: &str) -> Vec<String> {
     replays.set(filter, state.retained().replay(filter, SubOptions::default(), 0, true));
     let mut visits = usize::MAX;
     let resumed = state.retained().resume(&mut replays, "", &mut visits, &mut |replayed| {
-        found.push(replayed.message.topic.to_string());
+        found.push(replayed.message.topic().to_string());
         true
     });
     assert_eq!(resumed, Resumed::Finished);

@@ -9,6 +9,7 @@ pub mod bridge;
 #[doc(hidden)]
 pub mod checks;
 mod connect;
+mod content;
 mod decode;
 pub mod encode;
 mod error;
@@ -26,6 +27,7 @@ mod tests;
 pub mod topic;
 mod write;
 
+pub use content::Content;
 pub use decode::{
     MAX_REMAINING_LEN, NO_CONNECT, decode, decode_from_server, decode_publish, frame_len, is_connect,
     is_publish, is_subscription, may_precede_connack,

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::QoS;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Content, QoS};
 
 /// An application message as it passes through the broker, borrowing the reader's buffer.
 ///
@@ -10,10 +12,14 @@ use super::QoS;
 /// response topic, correlation data, user properties, in the order they came), already in wire
 /// form without their length prefix. Topic alias, subscription identifiers and the message
 /// expiry interval are not in it: they differ per receiver.
-#[derive(Clone, Copy, Debug)]
+///
+/// The order of the fields is the stored format of a [`Message`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Publication<'a> {
     pub topic: &'a str,
+    #[serde(serialize_with = "raw::serialize")]
     pub payload: &'a [u8],
+    #[serde(serialize_with = "raw::serialize")]
     pub properties: &'a [u8],
     pub qos: QoS,
     pub retain: bool,
@@ -24,35 +30,96 @@ pub struct Publication<'a> {
 }
 
 /// An owned application message, shared by all who hold it.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    pub topic: Box<str>,
-    #[serde(with = "raw")]
-    pub payload: Box<[u8]>,
-    #[serde(with = "raw")]
-    pub properties: Box<[u8]>,
+    pub content: Content,
     pub qos: QoS,
     pub retain: bool,
     pub expires_at_ms: u64,
-    pub publisher: Box<str>,
 }
 
 impl Message {
+    #[inline]
+    pub fn topic(&self) -> &str {
+        self.content.topic()
+    }
+
+    #[inline]
+    pub fn payload(&self) -> &[u8] {
+        self.content.payload()
+    }
+
+    #[inline]
+    pub fn properties(&self) -> &[u8] {
+        self.content.properties()
+    }
+
+    #[inline]
+    pub fn publisher(&self) -> &str {
+        self.content.publisher()
+    }
+
+    #[inline]
     pub fn borrow(&self) -> Publication<'_> {
         Publication {
-            topic: &self.topic,
-            payload: &self.payload,
-            properties: &self.properties,
+            topic: self.topic(),
+            payload: self.payload(),
+            properties: self.properties(),
             qos: self.qos,
             retain: self.retain,
             expires_at_ms: self.expires_at_ms,
-            publisher: &self.publisher,
+            publisher: self.publisher(),
         }
     }
 
     /// Bytes this message holds, for limits.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
-        self.borrow().size_bytes()
+        self.content.size_bytes()
+    }
+
+    /// A copy with another topic.
+    #[must_use]
+    pub fn with_topic(&self, topic: &str) -> Self {
+        Publication { topic, ..self.borrow() }.into()
+    }
+
+    /// A copy with another payload.
+    #[must_use]
+    pub fn with_payload(&self, payload: &[u8]) -> Self {
+        Publication { payload, ..self.borrow() }.into()
+    }
+
+    /// A copy with other properties.
+    #[must_use]
+    pub fn with_properties(&self, properties: &[u8]) -> Self {
+        Publication { properties, ..self.borrow() }.into()
+    }
+
+    /// A copy with another publisher.
+    #[must_use]
+    pub fn with_publisher(&self, publisher: &str) -> Self {
+        Publication { publisher, ..self.borrow() }.into()
+    }
+}
+
+impl From<Publication<'_>> for Message {
+    #[inline]
+    fn from(publication: Publication<'_>) -> Self {
+        let Publication { topic, payload, properties, qos, retain, expires_at_ms, publisher } = publication;
+        Self { content: Content::new(topic, payload, properties, publisher), qos, retain, expires_at_ms }
+    }
+}
+
+impl Serialize for Message {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.borrow().serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Message {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Publication::deserialize(from).map(Self::from)
     }
 }
 
@@ -63,15 +130,7 @@ impl Publication<'_> {
     }
 
     pub fn to_message(&self) -> Arc<Message> {
-        Arc::new(Message {
-            topic: self.topic.into(),
-            payload: self.payload.into(),
-            properties: self.properties.into(),
-            qos: self.qos,
-            retain: self.retain,
-            expires_at_ms: self.expires_at_ms,
-            publisher: self.publisher.into(),
-        })
+        Arc::new((*self).into())
     }
 }
 

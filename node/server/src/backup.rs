@@ -146,13 +146,10 @@ mod tests {
         };
         let options = StoredOptions { qos: QoS::AtLeastOnce, ..StoredOptions::default() };
         let message = Message {
-            topic: "a/b".into(),
-            payload: b"payload".as_slice().into(),
-            properties: Box::default(),
+            content: mqtt::Content::new("a/b", b"payload", &[], "publisher"),
             qos: QoS::AtLeastOnce,
             retain: true,
             expires_at_ms: 0,
-            publisher: "publisher".into(),
         };
         let incarnation = 1 << 16 | 1;
         // The defaults of the first release.

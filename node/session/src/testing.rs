@@ -234,7 +234,7 @@ impl Service for FakeService {
     }
 
     fn refused(&self, _: &Arc<Conn>, delivery: Unacknowledged) {
-        self.note(|| format!("refused {}", delivery.message.payload.escape_ascii()));
+        self.note(|| format!("refused {}", delivery.message.payload().escape_ascii()));
     }
 
     fn wants_more(&self, _: &Arc<Conn>) {

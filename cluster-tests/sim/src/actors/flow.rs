@@ -44,7 +44,7 @@ pub async fn run(broker: Arc<Broker>, history: History) {
             () = queue.lost() => continue,
         }
         for waiting in &batch {
-            let message = MessageId::parse(&waiting.arrival.message.payload).expect("a simulated message");
+            let message = MessageId::parse(waiting.arrival.message.payload()).expect("a simulated message");
             history.without_connection(FLOW.client_id, Event::Consumed { message, id: waiting.id });
         }
         queue.done(batch.len()).await;

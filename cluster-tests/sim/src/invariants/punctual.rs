@@ -108,7 +108,7 @@ impl Invariant for Punctual {
             self.absorbed_ms = self.unsettled_ms;
         }
         state.delayed().due(u64::MAX, usize::MAX).into_iter().find_map(|(_, waiting)| {
-            let message = MessageId::parse(&waiting.message.payload).ok()?;
+            let message = MessageId::parse(waiting.message.payload()).ok()?;
             let due_ms = self.acknowledged_ms.get(&message)? + self.unsettled_ms + delay_ms(message);
             (now_ms() > due_ms.max(since_ms) + LATE_MAX_MS).then(|| {
                 format!(

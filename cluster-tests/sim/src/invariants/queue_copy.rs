@@ -70,12 +70,12 @@ impl QueueCopy {
                 }
                 self.jobs.push(Job {
                     id,
-                    message: MessageId::parse(&record.message.payload)?,
+                    message: MessageId::parse(record.message.payload())?,
                     since_ms: now_ms(),
                 });
             }
             for record in read(&member.broker, queue.dead.feed, self.dead.len(), queue.totals.dead_lettered) {
-                let message = MessageId::parse(&record.message.payload)?;
+                let message = MessageId::parse(record.message.payload())?;
                 let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.clone());
                 let failure = failure.ok_or_else(|| format!("the dead letter of {message} has no reason"))?;
                 if self.dead_ids.insert(failure.job, self.dead.len()).is_some() {

@@ -28,7 +28,7 @@ impl StreamLog {
         for member in world.machines().iter().filter_map(|machine| machine.member()) {
             let Some(stream) = member.broker.state().streams().get(name).cloned() else { continue };
             for record in read(&member.broker, stream.feed, self.records.len(), stream.offsets().end) {
-                let message = MessageId::parse(&record.message.payload).expect("a message of the scenario");
+                let message = MessageId::parse(record.message.payload()).expect("a message of the scenario");
                 self.records.push(Logged { message, timestamp_ms: record.timestamp_ms() });
             }
         }

@@ -175,7 +175,7 @@ impl Streamed {
                 && let Ok(records) = store.try_read(stream.feed, copy.len() as u64..tail, u64::MAX)
             {
                 for record in records {
-                    let message = MessageId::parse(&record.message.payload)?;
+                    let message = MessageId::parse(record.message.payload())?;
                     let is_unique = message.publisher == STREAM_PUBLISHER
                         || (self.deduplicates && IDENTIFYING_PUBLISHERS.contains(&message.publisher));
                     if is_unique && copy.contains(&message) {

@@ -57,14 +57,14 @@ pub async fn show(
     let message = &letter.message;
     let properties = match letter.failure.reason {
         FailureReason::Flow => properties_shown(&flows::envelope::unambiguous_properties(message)),
-        _ => properties_shown(&message.properties),
+        _ => properties_shown(message.properties()),
     };
     Ok(view.json(DeadLetter {
         info: info(&letter),
         qos: message.qos as u8,
-        publisher: message.publisher.to_string(),
+        publisher: message.publisher().to_string(),
         properties,
-        payload_base64: STANDARD.encode(&message.payload),
+        payload_base64: STANDARD.encode(message.payload()),
     }))
 }
 
@@ -82,8 +82,8 @@ fn info(letter: &broker::DeadLetter) -> DeadLetterInfo {
     DeadLetterInfo {
         id: letter.id,
         job_id: failure.job,
-        topic: letter.message.topic.to_string(),
-        bytes: letter.message.payload.len() as u64,
+        topic: letter.message.topic().to_string(),
+        bytes: letter.message.payload().len() as u64,
         attempts: failure.attempts,
         failure: failure_shown(&failure.reason, &letter.message),
         enqueued_ms: failure.enqueued_ms,

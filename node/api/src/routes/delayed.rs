@@ -39,7 +39,7 @@ pub async fn list(
     let member = member_of(&node)?;
     let mut found = first_after(&member, &view, after, limit).await;
     let mut room = PageBudget::new(limit);
-    let fitting = found.iter().take_while(|(_, delayed)| room.take(delayed.message.topic.len())).count();
+    let fitting = found.iter().take_while(|(_, delayed)| room.take(delayed.message.topic().len())).count();
     let is_last = found.len() < limit && fitting == found.len();
     found.truncate(fitting);
     let next = found.last().filter(|_| !is_last).map(|(id, delayed)| format!("{}-{id}", delayed.due_ms));
@@ -60,7 +60,7 @@ async fn first_after(
         let batch = member.broker.state().delayed().after(after, step);
         let Some((id, last)) = batch.last() else { break };
         after = Some((last.due_ms, *id));
-        found.extend(batch.into_iter().filter(|(_, delayed)| view.has_topic(&delayed.message.topic)));
+        found.extend(batch.into_iter().filter(|(_, delayed)| view.has_topic(delayed.message.topic())));
         tokio::task::yield_now().await;
     }
     found.truncate(limit);
@@ -70,7 +70,7 @@ async fn first_after(
 fn find(member: &Member, view: &View, id: &str) -> Result<(DelayedId, Arc<Delayed>), ApiError> {
     let number = id.parse().map_err(|_| none_with(id))?;
     let delayed = member.broker.state().delayed().get(number).cloned();
-    let delayed = delayed.filter(|delayed| view.has_topic(&delayed.message.topic));
+    let delayed = delayed.filter(|delayed| view.has_topic(delayed.message.topic()));
     Ok((number, delayed.ok_or_else(|| none_with(id))?))
 }
 
@@ -92,8 +92,8 @@ pub async fn show(
         info: info(number, &delayed, member.broker.clock().now_ms()),
         // Clocks of milliseconds may have taken some of its last second.
         expiry_s: delayed.lifetime_ms().map(|lifetime_ms| lifetime_ms.div_ceil(1_000)),
-        properties: properties_shown(&message.properties),
-        payload_base64: STANDARD.encode(&message.payload),
+        properties: properties_shown(message.properties()),
+        payload_base64: STANDARD.encode(message.payload()),
     }))
 }
 
@@ -103,11 +103,11 @@ fn info(id: DelayedId, delayed: &Delayed, now_ms: u64) -> DelayedInfo {
     let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
     DelayedInfo {
         id: id.to_string(),
-        topic: message.topic.to_string(),
+        topic: message.topic().to_string(),
         due_in_s: delayed.due_ms.saturating_sub(now_ms) / 1_000,
-        publisher: message.publisher.to_string(),
+        publisher: message.publisher().to_string(),
         username: user.map(str::to_owned),
-        bytes: message.payload.len() as u64,
+        bytes: message.payload().len() as u64,
         qos: message.qos as u8,
         retain: message.retain,
     }
@@ -174,8 +174,8 @@ impl Selection {
     fn matches(&self, delayed: &Delayed) -> bool {
         let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
         self.user.as_deref().is_none_or(|wanted| user.is_some_and(|user| is_same_name(user, wanted)))
-            && self.client.as_deref().is_none_or(|wanted| *delayed.message.publisher == *wanted)
-            && self.filter.as_deref().is_none_or(|filter| topic::matches(filter, &delayed.message.topic))
+            && self.client.as_deref().is_none_or(|wanted| *delayed.message.publisher() == *wanted)
+            && self.filter.as_deref().is_none_or(|filter| topic::matches(filter, delayed.message.topic()))
     }
 }
 
@@ -221,7 +221,7 @@ async fn cancel_all(node: &Node, view: &View, selection: &Selection) -> Result<D
         after = Some((last.due_ms, *id));
         let selected = batch
             .iter()
-            .filter(|(_, delayed)| view.has_topic(&delayed.message.topic) && selection.matches(delayed));
+            .filter(|(_, delayed)| view.has_topic(delayed.message.topic()) && selection.matches(delayed));
         let ids: Vec<DelayedId> = selected.map(|(id, _)| *id).collect();
         cancelled += if selection.dry_run {
             ids.len() as u64

@@ -55,9 +55,9 @@ pub async fn show(
     Ok(view.json(Job {
         info: info(&view, &job),
         qos: message.qos as u8,
-        publisher: message.publisher.to_string(),
-        properties: properties_shown(&message.properties),
-        payload_base64: STANDARD.encode(&message.payload),
+        publisher: message.publisher().to_string(),
+        properties: properties_shown(message.properties()),
+        payload_base64: STANDARD.encode(message.payload()),
     }))
 }
 
@@ -79,9 +79,9 @@ fn info(view: &View, job: &broker::Job) -> JobInfo {
         state: state.to_owned(),
         attempts: job.status.attempts,
         last_failure: job.status.reason.as_ref().map(|reason| failure_shown(reason, &job.message)),
-        topic: job.message.topic.to_string(),
+        topic: job.message.topic().to_string(),
         key: job.key.as_deref().map(|key| local_key(view, key, &job.message)),
-        bytes: job.message.payload.len() as u64,
+        bytes: job.message.payload().len() as u64,
         enqueued_ms: job.enqueued_ms,
         age_ms: job.age_ms,
         expires_in_ms: job.expires_in_ms,
@@ -90,9 +90,9 @@ fn info(view: &View, job: &broker::Job) -> JobInfo {
 
 /// An ordering key is the publisher, the topic, or a level of the topic.
 fn local_key(view: &View, key: &str, message: &Message) -> String {
-    if *key == *message.topic {
+    if *key == *message.topic() {
         view.local_topic(key).unwrap_or_default().into_owned()
-    } else if *key == *message.publisher {
+    } else if *key == *message.publisher() {
         view.local_name(key).unwrap_or_default().to_owned()
     } else {
         key.to_owned()

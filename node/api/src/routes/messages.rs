@@ -100,9 +100,9 @@ async fn page(
             let state = member.broker.state();
             let rest = state.retained().list(&filter, &from, |message| {
                 let has_room = found.len() < limit && room_bytes > 0;
-                if has_room && view.has_topic(&message.topic) {
-                    let payload_bytes = if payloads { message.payload.len() } else { 0 };
-                    room_bytes = room_bytes.saturating_sub(message.topic.len() + payload_bytes);
+                if has_room && view.has_topic(message.topic()) {
+                    let payload_bytes = if payloads { message.payload().len() } else { 0 };
+                    room_bytes = room_bytes.saturating_sub(message.topic().len() + payload_bytes);
                     found.push(message.clone());
                 }
                 has_room
@@ -135,8 +135,8 @@ pub async fn show(
 fn info(message: &Message, now_ms: u64) -> RetainedInfo {
     let expires = (message.expires_at_ms != 0).then_some(message.expires_at_ms);
     RetainedInfo {
-        topic: message.topic.to_string(),
-        bytes: message.payload.len() as u64,
+        topic: message.topic().to_string(),
+        bytes: message.payload().len() as u64,
         qos: message.qos as u8,
         expires_in_s: expires.map(|at_ms| at_ms.saturating_sub(now_ms) / 1_000),
     }
@@ -147,26 +147,26 @@ fn brief(message: &Message, now_ms: u64) -> RetainedItem {
 }
 
 fn item(message: &Message, now_ms: u64) -> RetainedItem {
-    let properties = properties_shown(&message.properties);
+    let properties = properties_shown(message.properties());
     RetainedItem {
         info: info(message, now_ms),
-        publisher: Some(message.publisher.to_string()),
+        publisher: Some(message.publisher().to_string()),
         content_type: properties.content_type,
         response_topic: properties.response_topic,
         correlation_data_base64: properties.correlation_data_base64,
         user_properties: properties.user_properties,
-        payload_base64: Some(STANDARD.encode(&message.payload)),
+        payload_base64: Some(STANDARD.encode(message.payload())),
     }
 }
 
 fn whole(message: &Message, now_ms: u64) -> RetainedMessage {
-    let properties = properties_shown(&message.properties);
+    let properties = properties_shown(message.properties());
     RetainedMessage {
         info: info(message, now_ms),
-        publisher: message.publisher.to_string(),
+        publisher: message.publisher().to_string(),
         content_type: properties.content_type,
         user_properties: properties.user_properties,
-        payload_base64: STANDARD.encode(&message.payload),
+        payload_base64: STANDARD.encode(message.payload()),
     }
 }
 
@@ -332,16 +332,16 @@ pub async fn publish(
     });
     let messages = all.collect::<Result<Vec<_>, _>>()?;
     if let Some(scope) = caller.admission.scope()
-        && let Some(at) = messages.iter().position(|message| !scope.allows_publish(&message.topic))
+        && let Some(at) = messages.iter().position(|message| !scope.allows_publish(message.topic()))
     {
         let what = format!("message {}: this key may publish only to {scope}; nothing was published", at + 1);
-        return audit::noted(&caller.name, "publish", &messages[at].topic, Err(forbidden(what)));
+        return audit::noted(&caller.name, "publish", messages[at].topic(), Err(forbidden(what)));
     }
     if let Some(tenant) = caller.admission.tenant() {
         throttle(&member, tenant, messages.len()).await?;
     }
     run_to_completion(async move {
-        let shown = json!({ "messages": messages.len(), "first_topic": messages.first().map(|message| &message.topic) });
+        let shown = json!({ "messages": messages.len(), "first_topic": messages.first().map(|message| message.topic()) });
         audit::noted(&caller.name, "publish", &shown, publish_all(&member, messages).await)
     })
     .await
@@ -396,13 +396,10 @@ fn message_of(node: &Node, member: &Member, request: PublishRequest) -> Result<A
         return Err(format!("payload: the packet would exceed limits.max_packet_size_bytes ({bytes_max})"));
     }
     Ok(Arc::new(Message {
-        topic: topic.into(),
-        payload: payload.into(),
-        properties: properties.into(),
+        content: mqtt::Content::new(&topic, &payload, &properties, ""),
         qos,
         retain: request.retain,
         expires_at_ms: member.broker.clock().expires_at_ms(request.expiry_s),
-        publisher: Box::default(),
     }))
 }
 

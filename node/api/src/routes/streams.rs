@@ -226,11 +226,11 @@ pub async fn messages(
     let shown = |broker::StreamMessage { offset, timestamp_ms, message }| StreamMessage {
         offset,
         timestamp_ms,
-        topic: message.topic.to_string(),
+        topic: message.topic().to_string(),
         qos: message.qos as u8,
-        publisher: message.publisher.to_string(),
-        properties: properties_shown(&message.properties),
-        payload_base64: STANDARD.encode(&message.payload),
+        publisher: message.publisher().to_string(),
+        properties: properties_shown(message.properties()),
+        payload_base64: STANDARD.encode(message.payload()),
     };
     let messages = slice.messages.into_iter().map(shown).collect();
     Ok(view.json(StreamMessagePage { messages, next_offset: slice.next_offset, end: slice.is_end }))

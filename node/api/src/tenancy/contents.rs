@@ -159,7 +159,7 @@ impl Inventory {
             let batch = self.broker.state().delayed().after(after, SCAN_BATCH);
             let Some((id, last)) = batch.last() else { return };
             after = Some((last.due_ms, *id));
-            let mut own = batch.iter().filter(|(_, delayed)| self.owns_topic(&delayed.message.topic));
+            let mut own = batch.iter().filter(|(_, delayed)| self.owns_topic(delayed.message.topic()));
             if !own.all(|(id, _)| visit(&id.to_string())) {
                 return;
             }

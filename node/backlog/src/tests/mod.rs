@@ -42,13 +42,10 @@ fn record_at(offset: u64, places: &[(FeedId, u64)], payload: &str) -> Arc<Record
     let target =
         |&(feed, messages): &(FeedId, u64)| Target { feed, at: Size { messages, bytes: 9 * messages } };
     let message = Message {
-        topic: "a/b".into(),
-        payload: payload.as_bytes().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new("a/b", payload.as_bytes(), &[], "p"),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: "p".into(),
     };
     let (targets, message) = (places.iter().map(target).collect(), Arc::new(message));
     Arc::new(Record { offset, received_ms: 1_000 + offset, targets, message, annotation: None })

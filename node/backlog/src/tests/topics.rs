@@ -13,8 +13,7 @@ const POSITIONS: Range<u64> = (1 << 19) - 150..(1 << 19) + 150;
 
 fn of_stream(position: u64) -> Arc<Record> {
     let record = Record::clone(&record_at(position, &[(STREAM, position)], "x"));
-    let message =
-        Message { topic: format!("room/{}", position % 7).into(), ..Message::clone(&record.message) };
+    let message = record.message.with_topic(&format!("room/{}", position % 7));
     let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000 + position, failure: None }));
     Arc::new(Record { message: Arc::new(message), annotation, ..record })
 }

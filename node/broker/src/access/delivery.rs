@@ -78,12 +78,12 @@ impl ReadAccess<'_> {
         let Some(feed) = item.stream else {
             let is_notice = item.reader.is_some();
             return is_notice
-                || self.permits_persistent(&item.message.topic, item.share.as_deref(), item.qos);
+                || self.permits_persistent(item.message.topic(), item.share.as_deref(), item.qos);
         };
         let key = (feed, item.qos);
         last.0.take_if(|(known, _)| *known != key);
         let (_, grant) = last.0.get_or_insert_with(|| (key, self.grant_of_feed(feed, item.qos)));
-        grant.as_ref().is_some_and(|grant| self.permits_record(grant, &item.message.topic))
+        grant.as_ref().is_some_and(|grant| self.permits_record(grant, item.message.topic()))
     }
 
     fn grant_of_feed(&self, feed: FeedId, qos: QoS) -> Option<StreamGrant> {

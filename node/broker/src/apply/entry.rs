@@ -132,7 +132,7 @@ impl Entry<'_> {
             // SUBSCRIBE sees the message either as a new or as a retained one.
             let subscribers = index.read();
             self.matches.extend(effects.iter().filter_map(|effect| match effect {
-                Effect::Deliver { message, .. } => Some(subscribers.matches(&message.topic)),
+                Effect::Deliver { message, .. } => Some(subscribers.matches(message.topic())),
                 _ => None,
             }));
         }
@@ -155,13 +155,13 @@ impl Entry<'_> {
                 Effect::Routed { queues } => routed = std::mem::take(queues),
                 Effect::Births { revision } => birth_revision = Some(*revision),
                 Effect::Deliver { message, .. } => {
-                    if is_ours && let Some(tap) = observers.tap_for(&message.topic) {
+                    if is_ours && let Some(tap) = observers.tap_for(message.topic()) {
                         tap.published(
                             &message.borrow(),
-                            node.clients.get(&message.publisher).as_deref(),
+                            node.clients.get(message.publisher()).as_deref(),
                             &routed,
                             birth_revision
-                                .filter(|_| Topic::parse(&message.topic).is_some())
+                                .filter(|_| Topic::parse(message.topic()).is_some())
                                 .map(BirthPosition::Revision),
                         );
                     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, Properties, encode};
+use mqtt::{Message, Properties, Publication, encode};
 use session::stamps;
 use state::{Address, BY_TOPIC, Record};
 
@@ -10,7 +10,7 @@ use state::{Address, BY_TOPIC, Record};
 /// as in EMQX.
 fn properties(record: &Record, numbers: &[(&str, u64)], last: Option<(&str, u64)>) -> Vec<u8> {
     let timestamp = [("ts", record.timestamp_ms().saturating_mul(1000))];
-    let (own, added) = (&record.message.properties, || numbers.iter().chain(&timestamp).chain(&last));
+    let (own, added) = (record.message.properties(), || numbers.iter().chain(&timestamp).chain(&last));
     let mut properties = Vec::with_capacity(own.len());
     stamps::append_renamed(&mut properties, Properties::new(own), |name| {
         added().any(|(added, _)| *added == name)
@@ -22,18 +22,20 @@ fn properties(record: &Record, numbers: &[(&str, u64)], last: Option<(&str, u64)
     properties
 }
 
-fn with_properties(message: &Message, properties: Vec<u8>) -> Message {
-    Message { properties: properties.into(), ..message.clone() }
-}
-
 pub(crate) fn stream_properties(record: &Record, offset: u64) -> Vec<u8> {
     properties(record, &[("offset", offset)], None)
 }
 
-pub(crate) fn job_message(record: &Record, job_id: u64, attempt: u32, fencing_token: Option<u64>) -> Message {
+pub(crate) fn job_message(
+    record: &Record,
+    topic: &str,
+    job_id: u64,
+    attempt: u32,
+    fencing_token: Option<u64>,
+) -> Message {
     let numbers = [("job-id", job_id), ("attempt", attempt.into())];
     let token = fencing_token.map(|token| ("fencing-token", token));
-    with_properties(&record.message, properties(record, &numbers, token))
+    Publication { topic, properties: &properties(record, &numbers, token), ..record.message.borrow() }.into()
 }
 
 /// The message as a session gets it from this address.
@@ -41,5 +43,5 @@ pub(super) fn message_at(record: &Record, address: Address) -> Arc<Message> {
     if address.feed & BY_TOPIC == 0 {
         return record.message.clone();
     }
-    Arc::new(with_properties(&record.message, stream_properties(record, address.position)))
+    Arc::new(record.message.with_properties(&stream_properties(record, address.position)))
 }

@@ -62,7 +62,7 @@ impl DisconnectHandler {
         self.node.clients.leave(conn);
         self.events.disconnected(conn, why);
         if let Some((count, newest)) = conn.deliveries().unsent() {
-            self.node.drops.unsent(conn, count, &newest.topic);
+            self.node.drops.unsent(conn, count, newest.topic());
         }
         let unacknowledged = self.shared.take_unacknowledged(conn);
         self.subscriptions.remove_all(conn);

@@ -396,20 +396,22 @@ fn refuse_conflict(conn: &Arc<Conn>, conflict: Conflict) {
 
 /// About how many bytes a claim holds.
 fn size_of(claim: &Claim) -> usize {
-    claim.client.len() + claim.will.as_ref().map_or(0, |will| will.message.payload.len())
+    claim.client.len() + claim.will.as_ref().map_or(0, |will| will.message.payload().len())
 }
 
 fn stored_will(will: &WillRequest<'_>, conn: &Conn, client: &Arc<str>, stamps: &SenderStamps) -> Will {
     let stamped = stamps.apply(conn, client, will.topic, will.properties);
     Will {
         message: Arc::new(Message {
-            topic: will.topic.into(),
-            payload: will.payload.into(),
-            properties: stamped.map_or_else(|| will.properties.into(), Into::into),
+            content: mqtt::Content::new(
+                will.topic,
+                will.payload,
+                stamped.as_deref().unwrap_or(will.properties),
+                client,
+            ),
             qos: will.qos,
             retain: will.retain,
             expires_at_ms: 0,
-            publisher: (&**client).into(),
         }),
         expiry_s: will.expiry_s,
         delay_s: will.delay_s,

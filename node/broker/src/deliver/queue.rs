@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, QoS, ReasonCode};
+use mqtt::{QoS, ReasonCode};
 use session::{Cause, Conn, Fence};
 use state::{
     Command, ConsumerId, DeliveryPage, DeliveryStep, Loaded, Outcome, QueueSeq, QueuedDelivery,
@@ -242,9 +242,6 @@ impl SessionQueues {
 /// The delivery as a `$reader` gets it. `None`: its topic stays as it is.
 fn with_reader_topic(item: &QueuedDelivery) -> Option<QueuedDelivery> {
     let ReaderDelivery { tag, offset } = item.reader.as_ref()?;
-    let topic = reader_topic(&tag.prefix, (*offset)?, &item.message.topic).into();
-    Some(QueuedDelivery {
-        message: Arc::new(Message { topic, ..Message::clone(&item.message) }),
-        ..item.clone()
-    })
+    let topic = reader_topic(&tag.prefix, (*offset)?, item.message.topic());
+    Some(QueuedDelivery { message: Arc::new(item.message.with_topic(&topic)), ..item.clone() })
 }

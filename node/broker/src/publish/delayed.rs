@@ -175,7 +175,7 @@ impl DelayedMessages {
             if fan_out >= BATCH_FAN_OUT_MAX {
                 break;
             }
-            let topic = &*delayed.message.topic;
+            let topic = delayed.message.topic();
             let replicated = self.node.state().routing().fan_out(topic);
             fan_out +=
                 deferred_fan_out(replicated, self.index.read().fan_out(topic), delayed.message.size_bytes());
@@ -208,7 +208,7 @@ impl DelayedMessages {
     /// Why the client of a delayed message may not publish it now; `None`: it may.
     fn revocation_reason(&self, delayed: &Delayed, policy: &Policy) -> Option<&'static str> {
         let sender = delayed.sender.as_ref()?;
-        let Message { topic, qos, retain, publisher, .. } = &*delayed.message;
+        let mqtt::Publication { topic, qos, retain, publisher, .. } = delayed.message.borrow();
         if self.node.state().cluster().is_banned(publisher, sender.user.as_deref(), None) {
             return Some("the publisher of a delayed message has since been banned");
         }
@@ -224,7 +224,7 @@ impl DelayedMessages {
             address: sender.address,
             groups: Membership(Some(&is_member)),
         };
-        let ask = Ask::Publish { topic, qos: *qos, retain: *retain };
+        let ask = Ask::Publish { topic, qos, retain };
         let is_allowed = match &sender.own_rule {
             OwnRule::Allows => true,
             OwnRule::AllowsMembers(groups) => groups.iter().all(|group| is_member(group)),
@@ -243,9 +243,9 @@ impl DelayedMessages {
         self.observers.refusals.note(|| Refusal {
             event: "publish",
             address: sender.and_then(|sender| sender.address).map(|at| at.to_string()).unwrap_or_default(),
-            client: &delayed.message.publisher,
+            client: delayed.message.publisher(),
             user: sender.and_then(|sender| sender.user.as_deref()),
-            topic: Some(&delayed.message.topic),
+            topic: Some(delayed.message.topic()),
             reason: &reason,
         });
     }

@@ -108,7 +108,7 @@ impl Publisher {
         message: &Message,
     ) {
         if let Outcome::Refused(refusal) = &applied.outcome {
-            return self.refuse_and_audit(conn, ticket, &message.topic, refusal.cause);
+            return self.refuse_and_audit(conn, ticket, message.topic(), refusal.cause);
         }
         let Some(ticket) = ticket else { return };
         let reason = match applied.outcome {
@@ -134,12 +134,12 @@ impl Publisher {
     /// Whether a logged message has subscribers that do not get it from a queue. Also true if a persistent session
     /// matches by now: then the others are not searched. A flow counts as a subscriber.
     pub(super) fn has_unqueued_subscribers(&self, message: &Message) -> bool {
-        if self.observers.tap_for(&message.topic).is_some() {
+        if self.observers.tap_for(message.topic()).is_some() {
             return true;
         }
         let found = self.node.state().routing().match_publish(
-            &message.topic,
-            &message.publisher,
+            message.topic(),
+            message.publisher(),
             message.qos,
             self.node.me,
         );

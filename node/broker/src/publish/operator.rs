@@ -47,11 +47,11 @@ impl Published {
 
 /// Whose turn at the log a message takes: its flow's, or its API key's within the tenant of its topic.
 fn owner_of(message: &Message, credential: Option<&ApiCredential>) -> Owner {
-    if let Some(flow) = message.publisher.strip_prefix(CONSUMER_PREFIX) {
+    if let Some(flow) = message.publisher().strip_prefix(CONSUMER_PREFIX) {
         return Owner::Flow(flow.into());
     }
     let key = if let Some(ApiCredential::Key { name, .. }) = credential { &**name } else { "" };
-    match tenant::of_topic(final_topic(&message.topic)) {
+    match tenant::of_topic(final_topic(message.topic())) {
         Some(tenant) => Owner::ApiKey([tenant::PREFIX, tenant, "/", key].concat().into()),
         None => Owner::ApiKey(key.into()),
     }
@@ -59,7 +59,7 @@ fn owner_of(message: &Message, credential: Option<&ApiCredential>) -> Owner {
 
 /// False for an operator's flow, which would stall if it were refused in a tenant's place.
 fn acts_for_tenant(message: &Message) -> bool {
-    message.publisher.strip_prefix(CONSUMER_PREFIX).is_none_or(|flow| flow.starts_with(tenant::PREFIX))
+    message.publisher().strip_prefix(CONSUMER_PREFIX).is_none_or(|flow| flow.starts_with(tenant::PREFIX))
 }
 
 impl Publisher {
@@ -77,17 +77,17 @@ impl Publisher {
             // The caller may have stopped waiting.
             let _ = sender.send(answer);
         };
-        if topic::is_reserved(&message.topic) {
+        if topic::is_reserved(message.topic()) {
             answer(Ok(Published::refused(ReasonCode::NotAuthorized)));
-        } else if self.node.is_undeliverable(&message.topic) {
+        } else if self.node.is_undeliverable(message.topic()) {
             answer(Ok(Published::refused(ReasonCode::TopicNameInvalid)));
-        } else if let Err(why) = self.delayed.check(&message.topic) {
+        } else if let Err(why) = self.delayed.check(message.topic()) {
             answer(Ok(Published::refused(why.code())));
-        } else if acts_for_tenant(&message) && self.observers.tap_refuses(&message.topic, None) {
+        } else if acts_for_tenant(&message) && self.observers.tap_refuses(message.topic(), None) {
             answer(Ok(Published::of_refusal(&RefusalCause::DeadLetters.into())));
         } else {
-            let of_state = self.node.state().routing().fan_out(&message.topic);
-            let fan_out = of_state + self.dispatcher.fan_out(&message.topic);
+            let of_state = self.node.state().routing().fan_out(message.topic());
+            let fan_out = of_state + self.dispatcher.fan_out(message.topic());
             // Read now, because another task may end the wait.
             let credential = current_credential();
             let (this, owner) = (self.clone(), owner_of(&message, credential.as_ref()));
@@ -176,13 +176,10 @@ impl Publisher {
     /// [`ChangeFailed::Abandoned`]: the message may still be removed.
     pub async fn remove_retained(self: &Arc<Self>, topic: &str) -> Result<(), ChangeFailed> {
         let message = Arc::new(Message {
-            topic: topic.into(),
-            payload: Box::default(),
-            properties: Box::default(),
+            content: mqtt::Content::new(topic, &[], &[], ""),
             qos: QoS::AtLeastOnce,
             retain: true,
             expires_at_ms: 0,
-            publisher: Box::default(),
         });
         self.node.log.change(Command::Publish(Publish::new(message))).await
     }

@@ -85,7 +85,7 @@ impl SharedSubscriptions {
                 && *node != origin
                 && message.qos == QoS::AtLeastOnce
             {
-                topics.insert(message.topic.clone());
+                topics.insert(message.topic().into());
                 unconfirmed.entry(*node).or_default().push((filter.clone(), message.clone(), *moves));
             }
         }
@@ -132,7 +132,7 @@ impl SharedSubscriptions {
         done: impl FnOnce(bool) + Send + 'static,
     ) {
         let (this, retain) = (self.clone(), message.retain);
-        self.handovers.when_over(index, &message.topic, move |epoch_is_current| {
+        self.handovers.when_over(index, message.topic(), move |epoch_is_current| {
             if !retain || !epoch_is_current {
                 return done(epoch_is_current);
             }

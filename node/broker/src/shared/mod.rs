@@ -251,7 +251,7 @@ impl SharedSubscriptions {
         }
         let Some(filter) = self.index.read().group_filter(refused.share.group) else { return };
         if moves > MOVES_MAX {
-            return self.node.drops.local(&filter, DropReason::NoMember, 1, Some(&refused.message.topic));
+            return self.node.drops.local(&filter, DropReason::NoMember, 1, Some(refused.message.topic()));
         }
         let (share, publication) = (ToGroup { moves, ..ToGroup::new(&filter) }, refused.message.borrow());
         self.deliver_or_queue(share, &publication, Some(conn.id()));

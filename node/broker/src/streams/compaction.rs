@@ -132,7 +132,7 @@ impl Compactor {
         // Growing, pruning and freeing a large table all take long.
         let update = move || {
             let messages = page.records.iter().filter_map(|(_, r)| Some((r, Tombstone::of(r, feed)?)));
-            let superseded = messages.filter_map(|(record, at)| table.push(&record.message.topic, at));
+            let superseded = messages.filter_map(|(record, at)| table.push(record.message.topic(), at));
             let mut tombstones: Vec<_> = superseded.filter(|old| old.start.messages >= head).collect();
             Tombstone::coalesce(&mut tombstones);
             table.next = page.next;

@@ -141,17 +141,17 @@ impl<'a> LiveRecord<'a> {
         let access = self.streams.acl.read_access(conn);
         // The reader may have got the record from the store already.
         let is_wanted = self.offset >= parked.offset
-            && !(options.no_local && *message.publisher == *conn.client())
-            && (access.is_unrestricted() || access.permits_record(&parked.grant, &message.topic));
+            && !(options.no_local && *message.publisher() == *conn.client())
+            && (access.is_unrestricted() || access.permits_record(&parked.grant, message.topic()));
         if is_wanted {
             let (is_v5, prefix) = (conn.version() == Version::V5, reader.prefix.as_deref());
             let encoding = &mut self.encodings[usize::from(is_v5)];
             if encoding.prefix != prefix {
-                let topic = prefix.map(|prefix| reader_topic(prefix, self.offset, &message.topic));
+                let topic = prefix.map(|prefix| reader_topic(prefix, self.offset, message.topic()));
                 *encoding = Encoding { prefix, topic, copies: Copies::default() };
             }
             let publication = &Publication {
-                topic: encoding.topic.as_deref().unwrap_or(&message.topic),
+                topic: encoding.topic.as_deref().unwrap_or(message.topic()),
                 properties: if is_v5 { &self.properties } else { &[] },
                 ..message.borrow()
             };

@@ -39,13 +39,15 @@ impl Notice {
         let rest =
             levels(&whole[prefix.len()..]).skip(2).map(|level| if has_wildcard(level) { "_" } else { level });
         Message {
-            topic: [prefix, word].into_iter().chain(rest).collect::<Vec<_>>().join("/").into(),
-            payload: payload.into_bytes().into(),
-            properties: Box::default(),
+            content: mqtt::Content::new(
+                &[prefix, word].into_iter().chain(rest).collect::<Vec<_>>().join("/"),
+                payload.as_bytes(),
+                &[],
+                "",
+            ),
             qos,
             retain: false,
             expires_at_ms: 0,
-            publisher: Box::default(),
         }
     }
 }
@@ -59,8 +61,8 @@ mod tests {
         for (filter, rest) in [("#", ""), ("+/#", "/_"), ("+/a/+/7", "/a/_/7"), ("+//a/#", "//a/_")] {
             let (prefix, whole) = ("$reader/s@last:5", format!("$reader/s@last:5/{filter}"));
             let message = Notice::CaughtUp { next_offset: 9 }.message(prefix, &whole, QoS::AtMostOnce);
-            assert_eq!(*message.topic, format!("{prefix}/caught-up{rest}"));
-            assert!(mqtt::topic::matches(&whole, &message.topic), "{whole}");
+            assert_eq!(*message.topic(), format!("{prefix}/caught-up{rest}"));
+            assert!(mqtt::topic::matches(&whole, message.topic()), "{whole}");
         }
     }
 }

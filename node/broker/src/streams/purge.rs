@@ -119,7 +119,8 @@ impl Streams {
         let stream = self.get(name)?;
         let mut scanner = self.scanner(stream.feed, selector.filter.clone());
         if let Some(publisher) = selector.publisher.clone() {
-            scanner.accepts = Some(Arc::new(move |record: &Record| *record.message.publisher == *publisher));
+            scanner.accepts =
+                Some(Arc::new(move |record: &Record| *record.message.publisher() == *publisher));
         }
         let purge = Purge { streams: self, name: name.into(), scanner, batch: Vec::new(), purged: 0 };
         // From 0, because sessions may have read ahead what retention has removed.

@@ -484,7 +484,7 @@ impl Readers {
                 |reader: &Arc<Reader>| Listener { feed, reader: reader.clone(), is_surplus: false };
             let mut add = |readers: &BySerial| found.extend(readers.values().map(listener));
             add(&audience.unfiltered);
-            audience.filtered.matches(&record.message.topic, add);
+            audience.filtered.matches(record.message.topic(), add);
         }
         drop(audiences);
         found.sort_by_cached_key(|listener| listener.reader.conn.id());

@@ -448,7 +448,7 @@ impl Replay {
         if no_local {
             let conn = self.reader.conn.clone();
             scanner.accepts =
-                Some(Arc::new(move |record: &Record| *record.message.publisher != *conn.client()));
+                Some(Arc::new(move |record: &Record| *record.message.publisher() != *conn.client()));
         }
         scanner
     }
@@ -579,7 +579,7 @@ impl Replay {
             return 0;
         }
         let topic = |(offset, record): &(u64, Arc<Record>)| {
-            Some(reader_topic(prefix.as_deref()?, *offset, &record.message.topic))
+            Some(reader_topic(prefix.as_deref()?, *offset, record.message.topic()))
         };
         let topics: Vec<String> = page.records.iter().map_while(topic).collect();
         let of_v5 = page.records.iter().filter(|_| conn.version() == Version::V5);
@@ -588,7 +588,7 @@ impl Replay {
         let publications: Vec<Publication<'_>> = (page.records.iter().enumerate())
             .map(|(index, (_, record))| {
                 let properties = properties.get(index).map_or(&[][..], Vec::as_slice);
-                let topic = topics.get(index).map_or(&*record.message.topic, String::as_str);
+                let topic = topics.get(index).map_or(record.message.topic(), String::as_str);
                 Publication { topic, properties, ..record.message.borrow() }
             })
             .collect();

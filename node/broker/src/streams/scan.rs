@@ -179,7 +179,7 @@ impl Scanner {
     }
 
     pub(super) fn selects(&self, record: &Record) -> bool {
-        self.selects_topic(&record.message.topic) && self.accepts(record)
+        self.selects_topic(record.message.topic()) && self.accepts(record)
     }
 
     fn may_read_sequentially(&self) -> bool {
@@ -246,7 +246,7 @@ impl Scanner {
 
     /// Returns whether the record is selected.
     fn examine(&self, pass: &mut Pass, offset: u64, record: &Record) -> bool {
-        let (topic, work) = (&*record.message.topic, work_of(record));
+        let (topic, work) = (record.message.topic(), work_of(record));
         if let Some(summary) = &mut pass.summary {
             summary.add(offset, topic);
         }

@@ -31,13 +31,10 @@ fn store_of(offsets: impl Iterator<Item = u64>) -> Arc<MessageStore> {
     let store = MessageStore::default();
     for offset in offsets {
         let message = Arc::new(Message {
-            topic: topic_at(offset).into(),
-            payload: vec![0; PAYLOAD_BYTES].into(),
-            properties: Box::default(),
+            content: mqtt::Content::new(&topic_at(offset), &vec![0; PAYLOAD_BYTES], &[], ""),
             qos: QoS::AtLeastOnce,
             retain: false,
             expires_at_ms: 0,
-            publisher: Box::default(),
         });
         let targets = vec![Target { feed: FEED, at: Size { messages: offset, bytes: 0 } }];
         store.append(Arc::new(Record { offset, received_ms: 0, targets, message, annotation: None }));

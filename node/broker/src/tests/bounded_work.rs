@@ -39,7 +39,7 @@ async fn clean_sessions_have_a_quota_of_shapes_that_ends_with_them() {
 
 fn waiting_payloads(bench: &Bench) -> Vec<String> {
     let payload =
-        |command: &Command| Some(String::from_utf8_lossy(&command.published()?.payload).into_owned());
+        |command: &Command| Some(String::from_utf8_lossy(command.published()?.payload()).into_owned());
     bench.waiting(A).iter().filter_map(payload).collect()
 }
 
@@ -145,13 +145,10 @@ async fn a_node_does_not_outrun_the_one_with_the_subscribers_nor_wait_for_a_fail
 
 fn publish_as_operator(bench: &Bench, topic: &str, payload: &str) {
     let message = mqtt::Message {
-        topic: topic.into(),
-        payload: payload.as_bytes().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new(topic, payload.as_bytes(), &[], ""),
         qos: Q1,
         retain: false,
         expires_at_ms: 0,
-        publisher: Box::default(),
     };
     drop(bench.broker(A).publisher.publish_as_operator(Arc::new(message)));
 }
@@ -358,8 +355,8 @@ async fn many_small_publishes_cannot_fill_the_proposers_queue() {
         bench.apply(A, index);
     }
     let of_last =
-        bench.commands().filter_map(Command::published).filter(|message| &*message.publisher == "199");
-    let payloads: Vec<_> = of_last.map(|message| String::from_utf8_lossy(&message.payload)).collect();
+        bench.commands().filter_map(Command::published).filter(|message| message.publisher() == "199");
+    let payloads: Vec<_> = of_last.map(|message| String::from_utf8_lossy(message.payload())).collect();
     assert_eq!(payloads, (0..EACH).map(|n| n.to_string()).collect::<Vec<_>>());
 }
 
@@ -385,7 +382,7 @@ async fn the_publishes_of_a_closed_connection_keep_their_turn_and_precede_its_su
         let name = |command: &Command| match command {
             Command::Release(_) => Some("release".to_owned()),
             Command::Claim(_) => Some("claim".to_owned()),
-            _ => Some(command.published()?.topic.to_string()),
+            _ => Some(command.published()?.topic().to_string()),
         };
         let applied: Vec<_> = bench.commands().skip(before).filter_map(name).collect();
         assert_eq!(applied, ["other", "picture", "second", "release", "claim"], "{qos:?} {disconnects}");
@@ -512,7 +509,7 @@ async fn commands_that_look_cheap_are_paced_by_their_measured_time() {
     bench.settle().await;
     assert_eq!((greedy.take().len(), modest.take().len()), (900, 21));
     let log: Vec<_> = bench.commands().filter_map(Command::published).collect();
-    let last = log.iter().rposition(|message| *message.payload == *b"modest").expect("published");
+    let last = log.iter().rposition(|message| *message.payload() == *b"modest").expect("published");
     assert!(last < PERMITS_MIN + 3 * usize::from(PUBLISHES_PER_TURN), "{last}");
 }
 

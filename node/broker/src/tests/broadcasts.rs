@@ -90,13 +90,10 @@ async fn a_logged_message_takes_long_if_very_many_clients_get_it() {
     let applier = Applier(bench.broker(A).clone());
     let takes_long = |topic: &str| {
         let message = Message {
-            topic: topic.into(),
-            payload: Box::default(),
-            properties: Box::default(),
+            content: mqtt::Content::new(topic, &[], &[], ""),
             qos: Q0,
             retain: true,
             expires_at_ms: 0,
-            publisher: Box::default(),
         };
         applier.takes_long(&Command::Publish(Publish::new(message.into())))
     };

@@ -44,7 +44,7 @@ async fn subscribe(bench: &mut Bench, filter: &str) {
 
 async fn texts(consumer: &mut Consumer) -> Vec<String> {
     let messages = consumer.next(10).await.expect("the owner");
-    messages.iter().map(|m| String::from_utf8_lossy(&m.message.payload).into_owned()).collect()
+    messages.iter().map(|m| String::from_utf8_lossy(m.message.payload()).into_owned()).collect()
 }
 
 async fn done(bench: &mut Bench, consumer: Consumer, positions: Vec<u64>) -> (Consumer, Result<(), Ended>) {

@@ -101,13 +101,10 @@ async fn a_revocation_that_overtakes_the_changes_of_a_request_voids_them() {
     let broker = bench.broker(B).clone();
     let request = tokio::spawn(with_credential(Some(key), async move {
         let message = Message {
-            topic: "t".into(),
-            payload: Box::from(*b"x"),
-            properties: Box::default(),
+            content: mqtt::Content::new("t", b"x", &[], ""),
             qos: Q1,
             retain: true,
             expires_at_ms: 0,
-            publisher: Box::default(),
         };
         let published = broker.publisher.publish_as_operator(Arc::new(message));
         let changed = tokio::spawn(inherit_credential(async move { broker.node.change_settings(add).await }));

@@ -194,7 +194,7 @@ async fn messages_of_banned_clients_and_cancelled_ones_are_not_published() {
     let ban = Change::Ban { banned, reason: "test".into(), for_ms: None };
     assert_eq!(bench.outcome(A, Command::Settings(ban)).await, Outcome::Ok);
     let all = bench.broker(A).state().delayed().after(None, 10);
-    let (id, _) = all.iter().find(|(_, delayed)| &*delayed.message.publisher == "other").expect("one");
+    let (id, _) = all.iter().find(|(_, delayed)| delayed.message.publisher() == "other").expect("one");
     let cancel = || Command::Delayed(DelayedChange::Cancel { id: *id });
     assert_eq!(bench.outcome(B, cancel()).await, Outcome::Ok);
     assert_eq!(bench.outcome(A, cancel()).await, Outcome::Unchanged(Unchanged::NotFound));

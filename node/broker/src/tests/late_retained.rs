@@ -17,7 +17,7 @@ async fn connect(bench: &mut Bench, node: NodeId, kind: Kind) -> Client {
 
 fn retained(bench: &Bench, topic: &str) -> Option<String> {
     let state = bench.broker(B).state();
-    state.retained().get(topic).map(|message| String::from_utf8_lossy(&message.payload).into_owned())
+    state.retained().get(topic).map(|message| String::from_utf8_lossy(message.payload()).into_owned())
 }
 
 /// Node A stays up, and its commands are late.

@@ -44,7 +44,7 @@ async fn a_publish_that_waited_for_a_forward_continues_with_the_lease() {
     session::flush_writes();
     assert_eq!(publisher.wait(1).await, ["PUBACK 1 00"]);
     let [command] = &bench.waiting(A)[..] else { panic!("{:?}", bench.waiting(A)) };
-    assert_eq!(command.published().map(|message| &*message.topic), Some("u"));
+    assert_eq!(command.published().map(|message| message.topic()), Some("u"));
 }
 
 /// A retained message waits for B's lease, and one at QoS 0 behind it, when their connection is lost. The
@@ -67,7 +67,7 @@ async fn retained_publishes_that_wait_for_a_lease_end_with_their_connection() {
     bench.node(B).lease.grant();
     bench.broker(B).check_lease();
     bench.settle().await;
-    let retained = bench.broker(A).state().retained().get("t").map(|message| message.payload.to_vec());
+    let retained = bench.broker(A).state().retained().get("t").map(|message| message.payload().to_vec());
     assert_eq!(retained.as_deref(), Some(&b"new"[..]));
 }
 

@@ -120,13 +120,10 @@ async fn a_node_below_the_serving_level_reports_missing_records() {
     let options = SubOptions { qos: QoS::AtLeastOnce, ..SubOptions::default() }.into();
     let subscriptions = vec![Subscription { filter: "t".into(), options, id: 0 }];
     let message = mqtt::Message {
-        topic: "t".into(),
-        payload: b"stored".as_slice().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new("t", b"stored", &[], "publisher"),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: "publisher".into(),
     };
     for command in [
         Command::Subscribe { client: client.clone(), incarnation, subscriptions, start: Start::default() },

@@ -50,7 +50,7 @@ impl WorkQueues {
                 return;
             }
             if self.warnings.permit().is_some() {
-                let topic = &*first.message.topic;
+                let topic = first.message.topic();
                 warn!(
                     queue = &**name,
                     jobs = records.len(),

@@ -76,18 +76,19 @@ impl HandOut {
         let (subscription, is_explicit) = worker.subscription().ok_or(RETURNED)?;
         // The rules or the queue's filters may have changed since it subscribed.
         let (access, topic, qos) =
-            (self.acl.read_access(&worker.conn), &*record.message.topic, subscription.qos);
+            (self.acl.read_access(&worker.conn), record.message.topic(), subscription.qos);
         if !access.is_unrestricted() && !access.permits_job(&pool.name, topic, qos) {
             self.acl.note_denied(&worker.conn, Ask::Subscribe { filter: topic, qos });
             worker.conn.close(Cause::Server, denial());
             return Err(RETURNED);
         }
         let (job_id, lease) = (placed.job.job_id, placed.job.lease);
-        let mut message = job_message(record, job_id, lease.attempt, placed.job.fencing_token);
-        if is_explicit {
-            message.topic =
-                format!("{WORKER_PREFIX}{}/{job_id}/{}/{}", pool.name, lease.attempt, message.topic).into();
-        }
+        let topic = if is_explicit {
+            &format!("{WORKER_PREFIX}{}/{job_id}/{}/{topic}", pool.name, lease.attempt)
+        } else {
+            topic
+        };
+        let message = job_message(record, topic, job_id, lease.attempt, placed.job.fencing_token);
         let ticket = JobTicket { feed: pool.feed, job: lease.job, serial: placed.serial };
         let sent = worker.conn.paced().send_job(
             &fence,

@@ -55,18 +55,15 @@ pub async fn run(command: MqttCommand, format: Format) -> Result<(), Failure> {
                 None => read_stdin()?,
             };
             let message = Message {
-                topic: sent_to.into(),
-                payload: payload.into(),
-                properties: properties.into(),
+                content: mqtt::Content::new(&sent_to, &payload, &properties, ""),
                 qos: qos(&connection),
                 retain,
                 expires_at_ms: 0,
-                publisher: "".into(),
             };
             let mut session = connect(&connection).await?;
             session.publish(&message.borrow()).await?;
             session.disconnect().await?;
-            let (bytes, qos) = (message.payload.len(), message.qos as u8);
+            let (bytes, qos) = (message.payload().len(), message.qos as u8);
             out::done(format, &Published { topic, bytes, qos, retain, delay_s })
         }
         MqttCommand::Bench(args) => bench::run(args, format).await,
@@ -188,20 +185,20 @@ pub(super) struct Received<'a> {
 
 fn print(delivery: &Delivery, format: Format) -> Result<ControlFlow<()>, Failure> {
     let message = &delivery.message;
-    let text = std::str::from_utf8(&message.payload).ok();
+    let text = std::str::from_utf8(message.payload()).ok();
     // Decoding the packet has checked them.
-    let properties = ForwardProperties::from_wire(&message.properties).unwrap_or_default();
+    let properties = ForwardProperties::from_wire(message.properties()).unwrap_or_default();
     let received = Received {
-        topic: &message.topic,
+        topic: message.topic(),
         payload: text,
-        payload_hex: text.is_none().then(|| message.payload.iter().map(|b| format!("{b:02x}")).collect()),
+        payload_hex: text.is_none().then(|| message.payload().iter().map(|b| format!("{b:02x}")).collect()),
         qos: message.qos as u8,
         retain: message.retain,
         dup: delivery.dup,
         user_properties: properties.user_properties().iter().collect(),
     };
     let text = out::rendered(format, &received, |received| {
-        let payload = String::from_utf8_lossy(&message.payload);
+        let payload = String::from_utf8_lossy(message.payload());
         format!("{} {}\n", out::escaped(received.topic), out::escaped(&payload))
     })?;
     out::write(text.as_bytes())

@@ -104,12 +104,12 @@ pub fn write(Waiting { id, arrival, .. }: &Waiting, to: &mut Vec<u8>) -> io::Res
     let record = Record {
         index: id.index,
         at_ms: arrival.at_ms,
-        topic: &message.topic,
-        client_id: &message.publisher,
+        topic: message.topic(),
+        client_id: message.publisher(),
         username: arrival.username.as_deref(),
         address: arrival.address.as_deref(),
-        payload: &message.payload,
-        properties: &message.properties,
+        payload: message.payload(),
+        properties: message.properties(),
         qos: message.qos as u8,
         retain: message.retain,
         event: arrival.event.as_deref(),
@@ -139,13 +139,10 @@ pub fn read(origin: Origin, message: &[u8]) -> io::Result<Waiting> {
     let birth_position = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
     let qos = QoS::from_u8(record.qos).ok_or_else(|| bad(format!("QoS {}", record.qos)))?;
     let message = Message {
-        topic: record.topic.into(),
-        payload: record.payload.into(),
-        properties: record.properties.into(),
+        content: mqtt::Content::new(record.topic, record.payload, record.properties, record.client_id),
         qos,
         retain: record.retain,
         expires_at_ms: 0,
-        publisher: record.client_id.into(),
     };
     let arrival = Arrival {
         at_ms: record.at_ms,

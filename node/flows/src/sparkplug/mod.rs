@@ -37,7 +37,7 @@ pub(crate) struct Candidates {
 
 impl Candidates {
     pub fn find(store: &dyn BirthStore, flow: &str, waiting: &Waiting) -> Self {
-        let Some(topic) = Topic::parse(&waiting.arrival.message.topic) else { return Self::default() };
+        let Some(topic) = Topic::parse(waiting.arrival.message.topic()) else { return Self::default() };
         // Without a position, it was queued before births were tracked.
         let position = waiting.arrival.birth_position.unwrap_or(BirthPosition::Revision(0));
         let BirthLookup { current, later, is_evicted } = store.lookup(flow, topic, position);

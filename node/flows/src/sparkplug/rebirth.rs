@@ -26,18 +26,20 @@ pub(crate) struct Rebirths(Mutex<BTreeMap<u32, Instant>>);
 impl Rebirths {
     /// The request that a failed message calls for, if any.
     pub fn request(&self, flow: &Flow, store: &dyn BirthStore, failed: &Arrival) -> Option<Arc<Message>> {
-        let topic = Topic::parse(&failed.message.topic).filter(|topic| !topic.is_birth())?;
+        let topic = Topic::parse(failed.message.topic()).filter(|topic| !topic.is_birth())?;
         let latest = store.lookup(&flow.name, topic, BirthPosition::Revision(store.revision()));
         let command = topic.node_command();
         (latest.current.is_none() && self.is_due(&command)).then(|| {
             Arc::new(Message {
-                topic: command.into(),
-                payload: sql::rebirth_request(env::wall_ms()).into(),
-                properties: Box::default(),
+                content: mqtt::Content::new(
+                    &command,
+                    &sql::rebirth_request(env::wall_ms()),
+                    &[],
+                    &flow.client_id,
+                ),
                 qos: QoS::AtMostOnce,
                 retain: false,
                 expires_at_ms: 0,
-                publisher: (*flow.client_id).into(),
             })
         })
     }

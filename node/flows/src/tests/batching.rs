@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqtt::Message;
 use tokio::time::{Instant, sleep};
 
 use super::policy::{finish, one_key, poison, start};
@@ -94,7 +93,7 @@ async fn a_full_window_does_not_linger() {
     let (process, _dir) = start(&target, |_, _| {});
     let began = Instant::now();
     for index in 0..400 {
-        let message = Message { payload: vec![b'x'; 20_000].into(), ..message("t", "") };
+        let message = message("t", "").with_payload(&vec![b'x'; 20_000]);
         let id = waiting(process.keeper.origin(), index, "").id;
         process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(message))));
     }
@@ -147,7 +146,7 @@ async fn a_batch_beyond_the_memory_budget_is_sent_early() {
     target.script.lock().push_back(Answer::Hang);
     let (process, _dir) = start(&target, |_, _| {});
     for index in 0..3_000 {
-        let message = Message { payload: vec![b'x'; 8_000].into(), ..message("t", "") };
+        let message = message("t", "").with_payload(&vec![b'x'; 8_000]);
         let id = waiting(process.keeper.origin(), index, "").id;
         process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(message))));
         sleep(Duration::from_millis(1)).await;

@@ -58,7 +58,7 @@ impl Node {
 
     fn publish(&self, message: &Message) {
         let tap = self.flows.tap();
-        if tap.wants(&message.topic) {
+        if tap.wants(message.topic()) {
             tap.published(&message.borrow(), None, &[], None);
         }
     }
@@ -246,7 +246,7 @@ async fn a_message_is_taken_either_by_the_cluster_or_by_its_node() {
     until(|| !node.cluster.enqueued.lock().is_empty()).await;
     node.flows.stop().await;
     let payloads: Vec<_> =
-        node.cluster.enqueued.lock().iter().map(|message| message.payload.to_vec()).collect();
+        node.cluster.enqueued.lock().iter().map(|message| message.payload().to_vec()).collect();
     assert_eq!((payloads, node.published.messages.lock().len()), (vec![b"2".to_vec()], 1));
 }
 

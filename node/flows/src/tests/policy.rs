@@ -32,7 +32,7 @@ pub(super) fn poison(target: &Target, numbers: impl IntoIterator<Item = u64>) {
 }
 
 fn buried(process: &Process) -> BTreeSet<u64> {
-    let payload = |message: &Message| String::from_utf8_lossy(&message.payload).parse().expect("a number");
+    let payload = |message: &Message| String::from_utf8_lossy(message.payload()).parse().expect("a number");
     process.cluster.buried.lock().iter().map(|letter| payload(&letter.message)).collect()
 }
 

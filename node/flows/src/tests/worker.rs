@@ -92,8 +92,7 @@ impl Process {
     fn push_with_hops(&self, index: u64, publisher: &str, hops: &str) {
         let mut properties = Vec::new();
         mqtt::encode::user_property(&mut properties, connectors::FLOW_HOPS, hops).expect("short");
-        let message =
-            Message { publisher: publisher.into(), properties: properties.into(), ..message("t", hops) };
+        let message = message("t", hops).with_publisher(publisher).with_properties(&properties);
         let id = waiting(self.keeper.origin(), index, publisher).id;
         self.flow.queue.push(Waiting::matched(id, Arc::new(arrival(message))));
     }
@@ -385,12 +384,12 @@ async fn a_message_at_the_hop_limit_gets_one_dead_letter() {
         process.wait_until_all_is_done().await;
         let letters = process.published.messages.lock().clone();
         let payload = |letter: &Arc<Message>| {
-            serde_json::from_slice::<Json>(&letter.payload).expect("JSON")["payload"].clone()
+            serde_json::from_slice::<Json>(letter.payload()).expect("JSON")["payload"].clone()
         };
         assert_eq!(letters.iter().map(payload).collect::<Vec<_>>(), ["8"], "{to}");
 
         let id = waiting(process.keeper.origin(), 3, "").id;
-        let letter = Message { topic: "t".into(), ..Message::clone(&letters[0]) };
+        let letter = letters[0].with_topic("t");
         process.flow.queue.push(Waiting::matched(id, Arc::new(arrival(letter))));
         process.wait_until_all_is_done().await;
         assert_eq!((process.flow.status().failed, process.published.messages.lock().len()), (2, 1), "{to}");

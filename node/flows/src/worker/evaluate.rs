@@ -153,13 +153,13 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
             });
         }
         let properties = provenance.into_next_hop();
-        if *properties != *arrival.message.properties {
+        if *properties != *arrival.message.properties() {
             let properties: Arc<[u8]> = properties.into();
             items.iter_mut().flatten().for_each(|item| item.properties = properties.clone());
         }
     }
     // The rows share one copy of these.
-    let mut shared_bytes = arrival.message.size_bytes() - arrival.message.payload.len();
+    let mut shared_bytes = arrival.message.size_bytes() - arrival.message.payload().len();
     let undelivered = (0..).zip(items).filter(|(index, _)| !waiting.was_delivered(plan.checksum, *index));
     let mut failures = Vec::new();
     let sized = undelivered.filter_map(|(index, item)| {

@@ -47,11 +47,11 @@ proptest! {
         prop_assert_eq!(read.dup, p.dup && qos != QoS::AtMostOnce);
         prop_assert_eq!(read.retain, p.message.retain);
         let named = !v5 || p.topic_alias.is_none_or(|(_, named)| named);
-        prop_assert_eq!(read.topic, if named { &*p.message.topic } else { "" });
+        prop_assert_eq!(read.topic, if named { p.message.topic() } else { "" });
         prop_assert_eq!(read.packet_id, if id_at.is_some() { patched } else { 0 });
-        prop_assert_eq!(read.payload, &*p.message.payload);
+        prop_assert_eq!(read.payload, p.message.payload());
         if v5 {
-            prop_assert_eq!(&*read.forward_properties(), &*p.message.properties);
+            prop_assert_eq!(&*read.forward_properties(), p.message.properties());
             prop_assert!(matches!(read.forward_properties(), std::borrow::Cow::Borrowed(_)));
             prop_assert_eq!(read.topic_alias, p.topic_alias.map_or(0, |(alias, _)| alias));
             prop_assert_eq!(read.expiry_s, p.expiry_s);

@@ -205,7 +205,7 @@ impl Publish for Publisher {
     }
 
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
-        if self.0.node.is_undeliverable(&message.topic) {
+        if self.0.node.is_undeliverable(message.topic()) {
             return Box::pin(std::future::ready(Err(NotPublished::Never(UNDELIVERABLE.to_owned()))));
         }
         let published = self.0.publisher.publish_as_operator(message);

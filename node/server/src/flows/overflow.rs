@@ -138,7 +138,7 @@ impl DeadLetterOverflow {
         let Some((feed, positions)) = unread else { return Ok(false) };
         tally.next_queued = positions.start;
         for (arrival, _) in self.read(flow, feed, positions).await? {
-            let client = &*arrival.message.publisher;
+            let client = arrival.message.publisher();
             let user = arrival.username.as_deref().map(Arc::from).or_else(|| self.user_of(client));
             tally.contention.clients |= tally.shares.offender(client, None).is_none();
             // A client that has gone may have been one of the offender's.

@@ -322,7 +322,7 @@ impl Cluster for Queues {
         self.0.overflow.offender(
             flow,
             arrival.tenant(),
-            &arrival.message.publisher,
+            arrival.message.publisher(),
             arrival.username.as_deref(),
         )
     }

@@ -24,8 +24,8 @@ pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>
             from = queues.0.broker.node.loaded_state().await.retained().list(filter, &topic, |message| {
                 let has_room = bytes < PAGE_BYTES;
                 let is_taken =
-                    || filters[..at].iter().any(|earlier| mqtt::topic::matches(earlier, &message.topic));
-                if has_room && *message.publisher != *client && !is_taken() {
+                    || filters[..at].iter().any(|earlier| mqtt::topic::matches(earlier, message.topic()));
+                if has_room && *message.publisher() != *client && !is_taken() {
                     bytes += message.size_bytes();
                     page.push(message.clone());
                 }

@@ -226,13 +226,10 @@ mod tests {
     #[test]
     fn everything_that_would_be_lost_is_listed() {
         let retained = Message {
-            topic: "a".into(),
-            payload: b"b".as_slice().into(),
-            properties: Box::default(),
+            content: mqtt::Content::new("a", b"b", &[], "p"),
             qos: QoS::AtLeastOnce,
             retain: true,
             expires_at_ms: 0,
-            publisher: "p".into(),
         };
         let publish = Command::Publish(Publish::new(Arc::new(retained)));
         let user = User { password: None, scram: Some("scram".into()) };

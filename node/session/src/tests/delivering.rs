@@ -241,7 +241,7 @@ fn unacknowledged_messages_of_a_shared_subscription_can_be_taken_back() {
     }
     ack(&mut h, Ack::Rec, 2, OK); // The client has that one.
     let back: Vec<_> = h.conn.deliveries().take_unacknowledged();
-    let payloads: Vec<_> = back.iter().map(|u| (u.share.group, &*u.message.payload)).collect();
+    let payloads: Vec<_> = back.iter().map(|u| (u.share.group, u.message.payload())).collect();
     assert_eq!(payloads, [(4, &b"a"[..]), (4, &b"c"[..])]);
 }
 

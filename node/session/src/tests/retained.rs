@@ -19,13 +19,10 @@ const PAGE_BYTES: usize = (32 << 10) + 2 * PAYLOAD_BYTES;
 fn retaining(count: usize) -> State {
     let publish = |i| {
         let message = Message {
-            topic: format!("t/{i:04}").into(),
-            payload: vec![b'x'; PAYLOAD_BYTES].into(),
-            properties: Box::default(),
+            content: mqtt::Content::new(&format!("t/{i:04}"), &[b'x'; PAYLOAD_BYTES], &[], "p"),
             qos: QoS::ExactlyOnce,
             retain: true,
             expires_at_ms: 0,
-            publisher: "p".into(),
         };
         Command::Publish(Publish::new(Arc::new(message)))
     };

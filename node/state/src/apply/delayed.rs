@@ -67,7 +67,7 @@ impl DelayedHandler<'_> {
         or_refuse: bool,
         room: Result<(), DelayedLimit>,
     ) -> Outcome {
-        let publisher = &delayed.message.publisher;
+        let publisher = delayed.message.publisher();
         if let Some(void) = self.publisher.sessions.void_publish(publisher, exactly_once) {
             return void;
         }

@@ -58,8 +58,8 @@ impl FlowHandler<'_> {
                     matches!(action, FlowAction::Enqueue { .. })
                         || routing
                             .retained
-                            .get(&message.topic, clock_ms)
-                            .is_some_and(|m| m.payload == message.payload)
+                            .get(message.topic(), clock_ms)
+                            .is_some_and(|m| m.payload() == message.payload())
                 };
                 for message in messages.iter().filter(is_current) {
                     queue.append(&name, message, feeds);

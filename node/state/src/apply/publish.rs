@@ -55,12 +55,12 @@ impl PublishHandler<'_> {
     pub(crate) fn apply(&mut self, publish: &Publish) -> Outcome {
         let Publish { message, exactly_once, or_refuse, fence, skipped, user } = publish;
         if let Some(fence) = *fence
-            && self.sessions.get(&message.publisher).is_none_or(|claimed| claimed.incarnation() != fence)
+            && self.sessions.get(message.publisher()).is_none_or(|claimed| claimed.incarnation() != fence)
         {
             return Outcome::Stale;
         }
         let exactly_once = if fence.is_some() { None } else { *exactly_once };
-        if let Some(void) = self.sessions.void_publish(&message.publisher, exactly_once) {
+        if let Some(void) = self.sessions.void_publish(message.publisher(), exactly_once) {
             return void;
         }
         let source = if *or_refuse { Source::Refusable } else { Source::Publisher };
@@ -72,7 +72,7 @@ impl PublishHandler<'_> {
         if *or_refuse && !message.retain && reach.is_refused() {
             return self.refuse(RefusalCause::QueueFull.into());
         }
-        self.sessions.note_received(&message.publisher, exactly_once);
+        self.sessions.note_received(message.publisher(), exactly_once);
         Outcome::Published { matched: reach.queued, duplicate: false }
     }
 
@@ -136,7 +136,7 @@ impl PublishHandler<'_> {
 
         // 1. Match.
         let view = RoutingView { cluster, routing, sessions, feeds: &queues.feeds };
-        let matches = routing.index.search(&message.topic);
+        let matches = routing.index.search(message.topic());
         let destinations = Destinations::new(matches, view, message.borrow(), user, skipped);
 
         // 2. Admit.
@@ -177,7 +177,7 @@ impl PublishHandler<'_> {
         };
         let (mut reach, overflowed) = fan_out.deliver(message, matches);
         if reach.is_refused() {
-            reach.elsewhere = routing.routed(&cluster.nodes, &message.topic, matches).next().is_some();
+            reach.elsewhere = routing.routed(&cluster.nodes, message.topic(), matches).next().is_some();
         }
         let sinks = destinations.into_sinks();
         for client in overflowed {
@@ -200,11 +200,11 @@ fn retain(
 ) {
     match retained.check_quotas(&message.borrow(), user.map(AsRef::as_ref), &cluster.settings) {
         Ok(()) => {
-            retained.publish(message, retained_owner(cluster, user, &message.publisher), &cx.limits, cluster)
+            retained.publish(message, retained_owner(cluster, user, message.publisher()), &cx.limits, cluster)
         }
         Err(refusal) => {
             refusal.report(1, &mut cx.effects);
-            retained.refuse(&message.topic);
+            retained.refuse(message.topic());
         }
     }
 }

@@ -133,7 +133,7 @@ impl<'a> Dispatcher<'a> {
 
     /// Reports a message that no member is left to take.
     fn no_member(&mut self, full: &Arc<str>, message: &Message) {
-        let (consumer, topic) = (ConsumerId::Group(Arc::clone(full)), Some(message.topic.clone()));
+        let (consumer, topic) = (ConsumerId::Group(Arc::clone(full)), Some(message.topic().into()));
         self.cx.effects.push(Effect::Dropped(Dropped {
             consumer,
             reason: DropReason::NoMember,

@@ -13,13 +13,13 @@ const OVERHEAD_BYTES: usize = 400;
 
 /// Whose quota a message counts against. `None`: an operator or a flow.
 pub(crate) fn owner_of(delayed: &Delayed) -> Option<Owner> {
-    let client = || Owner::Client((*delayed.message.publisher).into());
+    let client = || Owner::Client((*delayed.message.publisher()).into());
     Some(delayed.sender.as_ref()?.user.clone().map_or_else(client, Owner::User))
 }
 
 /// The tenant of a message's topic. Everything outside tenants counts as one.
 fn namespace_of(delayed: &Delayed) -> Owner {
-    mqtt::tenant::of_topic(&delayed.message.topic).map_or(Owner::Node, |tenant| Owner::Tenant(tenant.into()))
+    mqtt::tenant::of_topic(delayed.message.topic()).map_or(Owner::Node, |tenant| Owner::Tenant(tenant.into()))
 }
 
 #[derive(Clone, Copy, Debug, Default)]

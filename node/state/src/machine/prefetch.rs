@@ -17,7 +17,7 @@ impl State {
         for command in commands {
             match command {
                 // In a fleet, the filter that matches a device's topic is usually that topic.
-                Command::Publish(publish) => filters.push(&publish.message.topic),
+                Command::Publish(publish) => filters.push(publish.message.topic()),
                 Command::Claim(claim) => clients.push(&claim.client),
                 Command::Release(release) => clients.push(&release.client),
                 Command::Progress { client, .. } => clients.push(client),

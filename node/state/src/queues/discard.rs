@@ -69,18 +69,16 @@ impl Entry {
     /// Whether [`Queue::revoke`] has removed its message, and counted it as dropped. No real message has an empty topic.
     pub(super) fn is_revoked(&self) -> bool {
         let message = self.queued_message.inline();
-        message.is_some_and(|message| message.expires_at_ms == REVOKED_EXPIRY_MS && message.topic.is_empty())
+        message
+            .is_some_and(|message| message.expires_at_ms == REVOKED_EXPIRY_MS && message.topic().is_empty())
     }
 }
 
 fn placeholder() -> Message {
     Message {
-        topic: Box::default(),
-        payload: Default::default(),
-        properties: Box::default(),
+        content: mqtt::Content::new("", &[], &[], ""),
         qos: QoS::ExactlyOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: Default::default(),
     }
 }

@@ -85,7 +85,7 @@ impl Entry {
 
     /// For reports of drops.
     pub(crate) fn topic(&self) -> Option<Box<str>> {
-        self.queued_message.inline().map(|message| message.topic.clone())
+        self.queued_message.inline().map(|message| message.topic().into())
     }
 
     pub(super) fn ids(&self) -> Vec<u32> {

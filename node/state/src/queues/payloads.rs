@@ -27,8 +27,7 @@ pub(super) struct Content(pub Arc<Message>);
 
 impl Hash for Content {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Message { topic, payload, properties, expires_at_ms, publisher, .. } = &*self.0;
-        (topic, payload, properties, expires_at_ms, publisher).hash(state);
+        (&self.0.content, self.0.expires_at_ms).hash(state);
     }
 }
 

@@ -68,7 +68,7 @@ impl Entry {
     /// discarded messages are recognized by being inline.
     fn spillable(&self) -> Option<&Arc<Message>> {
         let is_plain = self.group().is_none() && self.queued_message.reader.is_none();
-        self.queued_message.inline().filter(|message| is_plain && !message.topic.is_empty())
+        self.queued_message.inline().filter(|message| is_plain && !message.topic().is_empty())
     }
 }
 

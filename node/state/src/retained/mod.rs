@@ -118,7 +118,7 @@ impl Retained {
         if self.has_room(&message.borrow(), owner.as_ref(), limits, cluster) {
             self.set(message, owner);
         } else {
-            self.refuse(&message.topic);
+            self.refuse(message.topic());
         }
     }
 
@@ -182,8 +182,8 @@ impl Retained {
 
     /// Keeps the message; an empty payload clears the topic [MQTT-3.3.1-6].
     pub(crate) fn set(&mut self, message: &Arc<Message>, owner: Option<Owner>) {
-        if message.payload.is_empty() {
-            self.remove(&message.topic);
+        if message.payload().is_empty() {
+            self.remove(message.topic());
             return;
         }
         self.revision += 1;
@@ -199,14 +199,14 @@ impl Retained {
     pub(crate) fn insert(&mut self, message: &Arc<Message>, revision: Revision, owner: Option<Owner>) {
         // Before the old message is released, so that an owner that replaces its only message stays interned.
         let owner = owner.map(|owner| self.owners.charge(owner, message));
-        let topic = match self.messages.get_key_value(&message.topic) {
+        let topic = match self.messages.get_key_value(message.topic()) {
             Some((topic, old)) => {
                 let (topic, old) = (Arc::clone(topic), old.clone());
                 self.forget(&topic, &old);
                 topic
             }
             None => {
-                let topic: Arc<str> = message.topic.as_ref().into();
+                let topic: Arc<str> = message.topic().into();
                 self.topics.insert(Arc::clone(&topic));
                 self.levels.insert(&topic);
                 topic
@@ -444,13 +444,10 @@ mod tests {
 
     fn message(topic: &str, payload: &str, expires_at_ms: u64) -> Arc<Message> {
         Arc::new(Message {
-            topic: topic.into(),
-            payload: payload.as_bytes().into(),
-            properties: Box::default(),
+            content: mqtt::Content::new(topic, payload.as_bytes(), &[], "p"),
             qos: QoS::AtLeastOnce,
             retain: true,
             expires_at_ms,
-            publisher: "p".into(),
         })
     }
 
@@ -458,7 +455,7 @@ mod tests {
         let [indexed, sorted] = [Search::Indexed, Search::Sorted].map(|search| {
             let mut topics = Vec::new();
             let walked = retained.walk(filter, "", search, &mut usize::MAX.clone(), |topic| {
-                topics.extend(retained.get(topic, clock_ms).map(|m| m.topic.to_string()));
+                topics.extend(retained.get(topic, clock_ms).map(|m| m.topic().to_string()));
                 true
             });
             assert_eq!(walked, WalkEnd::End);
@@ -493,7 +490,7 @@ mod tests {
         let mut retained = Retained::default();
         retained.set(&message("a/b", "1", 0), None);
         retained.set(&message("a/b", "22", 0), None);
-        assert_eq!(retained.get("a/b", 0).map(|m| m.payload.len()), Some(2));
+        assert_eq!(retained.get("a/b", 0).map(|m| m.payload().len()), Some(2));
         assert_eq!(retained.bytes(), message("a/b", "22", 0).size_bytes());
         retained.set(&message("a/b", "", 0), None);
         assert_eq!((retained.len(), retained.bytes()), (0, 0));

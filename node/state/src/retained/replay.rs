@@ -62,7 +62,7 @@ impl Replay {
             Scope::Unqueued => qos == QoS::AtMostOnce,
             Scope::Queued => qos > QoS::AtMostOnce,
         };
-        (in_scope && !self.sub.excludes(client, &message.publisher)).then_some(qos)
+        (in_scope && !self.sub.excludes(client, message.publisher())).then_some(qos)
     }
 
     fn is_ahead(&self, filter: &str, topic: &str) -> bool {

@@ -105,7 +105,7 @@ impl BacklogUsage {
 
 fn keys_of(delayed: &Delayed) -> impl Iterator<Item = QuotaKey<'_>> {
     let user = delayed.sender.as_ref().and_then(|sender| sender.user.as_deref());
-    QuotaKey::of_message(&delayed.message.topic, user)
+    QuotaKey::of_message(delayed.message.topic(), user)
 }
 
 impl Routing {

@@ -219,13 +219,10 @@ fn local_name<'a>(cluster: &Cluster, global: &'a str) -> &'a str {
 
 fn message(topic: String, payload: String) -> Arc<Message> {
     Arc::new(Message {
-        topic: topic.into(),
-        payload: payload.into_bytes().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new(&topic, payload.as_bytes(), &[], ""),
         qos: QoS::AtLeastOnce,
         retain: false,
         expires_at_ms: 0,
-        publisher: Box::default(),
     })
 }
 

@@ -293,7 +293,7 @@ impl Session {
         let Self { unfinished, queue, .. } = self;
         unfinished.edit_if_any(|unfinished| {
             let Some(replaying) = &mut unfinished.replaying else { return };
-            retained.catch_up(&mut replaying.replays, &newer.topic, client, qcx.clock_ms, &mut |replayed| {
+            retained.catch_up(&mut replaying.replays, newer.topic(), client, qcx.clock_ms, &mut |replayed| {
                 queue.accepts(replayed.message.size_bytes(), qcx) && queue.push(entry(replayed, queues), qcx)
             });
         });

@@ -219,7 +219,7 @@ impl Backlog {
     /// Whether No Local keeps the record from this subscription.
     pub(super) fn excludes(&self, sub: Sub, record: &Record) -> bool {
         matches!(&self.advance.consumer,
-            ConsumerId::Session(client) if sub.excludes(client, &record.message.publisher))
+            ConsumerId::Session(client) if sub.excludes(client, record.message.publisher()))
     }
 
     fn delivery(&self, record: &Record, target: Target, sub: Sub, unqueued: &Index<Sub>) -> Filled {
@@ -239,8 +239,8 @@ impl Backlog {
         let (size_bytes, expires_at_ms) = (message.size_bytes() as u32, message.expires_at_ms);
         let body = Body::Stored { address: target.address(), size_bytes, expires_at_ms };
         let mut filled = by(sub, body.clone());
-        unqueued.matches(&message.topic, |other| {
-            if other.copy_key() == sub.copy_key() && !other.excludes(client, &message.publisher) {
+        unqueued.matches(message.topic(), |other| {
+            if other.copy_key() == sub.copy_key() && !other.excludes(client, message.publisher()) {
                 merge(&mut filled, &by(*other, body.clone()));
             }
         });

@@ -242,7 +242,7 @@ impl Model {
         let clock_ms = self.rig.state.cluster().clock_ms();
         let expires_at_ms = if expires && self.setup.is_lossy { clock_ms + 1_500 } else { 0 };
         let message = message(topic, &self.published.to_string(), qos);
-        let message = Arc::new(Message { publisher: publisher.into(), expires_at_ms, ..message });
+        let message = Arc::new(Message { expires_at_ms, ..message }.with_publisher(publisher));
         if self
             .rig
             .run(1, Command::Publish(Publish { or_refuse: true, ..Publish::new(message) }))

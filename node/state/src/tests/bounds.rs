@@ -92,7 +92,7 @@ fn the_packet_id_of_a_refused_publish_is_free() {
         Command::Publish(Publish {
             exactly_once: Some((incarnation, 7)),
             or_refuse: true,
-            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..retained(topic, "1", 2) }))
+            ..Publish::new(Arc::new(retained(topic, "1", 2).with_publisher("p")))
         })
     };
     rig.publish(1, retained("a", "1", 1));
@@ -172,7 +172,7 @@ fn a_message_larger_than_the_queue_is_queued() {
     rig.release(1, "c", incarnation, WillFate::Discard);
     let large = vec![0; 4_001];
     rig.publish(1, message("small", "x", 1));
-    rig.publish(1, Message { payload: large.into(), ..message("large", "", 1) });
+    rig.publish(1, message("large", "", 1).with_payload(&large));
     rig.evict("c");
     let info = rig.state.sessions().client("c").expect("a session");
     assert_eq!((info.queued, info.dropped), (1, 1), "the older one made room");

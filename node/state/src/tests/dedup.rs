@@ -28,7 +28,7 @@ pub(super) fn with_id(topic: &str, id: impl ToString) -> Message {
     let mut properties = Vec::new();
     mqtt::encode::user_property(&mut properties, "other", "x").expect("short");
     mqtt::encode::user_property(&mut properties, "msg-id", &id.to_string()).expect("short");
-    Message { properties: properties.into(), ..message(topic, "x", 1) }
+    message(topic, "x", 1).with_properties(&properties)
 }
 
 /// An empty `user` is none.
@@ -65,7 +65,7 @@ fn a_duplicate_is_acknowledged_counted_and_delivered_to_other_subscribers() {
         assert!(!is_recorded(
             &mut rig,
             "",
-            Message { qos, publisher: "other".into(), ..with_id("chat/b", "a") }
+            Message { qos, ..with_id("chat/b", "a") }.with_publisher("other")
         ));
         assert_eq!(rig.delivered(), ["chat/b"]);
     }
@@ -106,10 +106,8 @@ fn a_full_queue_accepts_a_duplicate_and_does_not_record_what_it_refuses_or_drops
 #[test]
 fn users_anonymous_clients_the_api_and_flows_cannot_suppress_each_other() {
     let mut rig = rig();
-    let from = |publisher: &str, topic, payload: &str| Message {
-        publisher: publisher.into(),
-        payload: payload.as_bytes().into(),
-        ..with_id(topic, "1")
+    let from = |publisher: &str, topic, payload: &str| {
+        with_id(topic, "1").with_publisher(publisher).with_payload(payload.as_bytes())
     };
     let distinct = [
         ("ann", from("c", "chat/a", "x")),
@@ -297,11 +295,11 @@ fn a_window_stands_still_while_no_publisher_can_retry() {
 fn a_bridge_does_not_merge_the_ids_of_its_users() {
     let bridged = |topic: &str, payload: &str, origin_id: &str| {
         let message = with_id(topic, 1);
-        let mut properties = message.properties.to_vec();
+        let mut properties = message.properties().to_vec();
         for (name, value) in [(mqtt::bridge::HOPS, "site"), (mqtt::bridge::ORIGIN_ID, origin_id)] {
             mqtt::encode::user_property(&mut properties, name, value).expect("short");
         }
-        Message { properties: properties.into(), payload: payload.as_bytes().into(), ..message }
+        message.with_properties(&properties).with_payload(payload.as_bytes())
     };
     let mut rig = rig();
     for is_first in [true, false] {

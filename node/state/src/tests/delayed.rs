@@ -184,7 +184,7 @@ fn a_message_at_qos_2_waits_once() {
     let mut rig = Rig::new(1);
     let (incarnation, _) = rig.claim(1, persistent("p"));
     let exact = |incarnation, limits| {
-        let delayed = delayed(Message { publisher: "p".into(), ..message("a", "x", 2) }, 0);
+        let delayed = delayed(message("a", "x", 2).with_publisher("p"), 0);
         let exactly_once = Some((incarnation, 7));
         Command::Delayed(DelayedChange::Add { delayed, exactly_once, or_refuse: true, limits, quota: None })
     };
@@ -220,9 +220,9 @@ fn a_new_cluster_publishes_what_became_due_since_the_backup() {
 
 /// A message of a client with this id and user, or of an operator.
 fn add_within(limits: DelayedLimits, client: Option<(&str, Option<&str>)>) -> Command {
-    let publisher = client.map_or("", |(client, _)| client).into();
+    let publisher = client.map_or("", |(client, _)| client);
     let sender = client.map(|(_, user)| Sender { user: user.map(Arc::from), ..Sender::default() });
-    let message = Arc::new(Message { publisher, ..message("a", &"x".repeat(1_000), 1) });
+    let message = Arc::new(message("a", &"x".repeat(1_000), 1).with_publisher(publisher));
     let delayed = Arc::new(Delayed { message, due_ms: SECOND_MS, sender });
     let quota = DelayedQuota::new(limits, None, None);
     Command::Delayed(DelayedChange::Add {

@@ -390,7 +390,7 @@ fn a_refused_publish_at_qos_2_leaves_its_packet_id_free() {
         Command::Publish(Publish {
             exactly_once: Some((publisher, 7)),
             or_refuse: true,
-            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..message("a", text, 2) }))
+            ..Publish::new(Arc::new(message("a", text, 2).with_publisher("p")))
         })
     };
     publish(&mut rig, 0..1);

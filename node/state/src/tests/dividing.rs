@@ -267,7 +267,7 @@ fn shares(rig: &mut Rig, clients: &[&str], nodes: NodeId, n: usize) -> Vec<usize
     shares.extend(vec![0; nodes as usize]);
     let before = shares.clone();
     for i in 0..n {
-        rig.publish(1, Message { publisher: format!("p{i}").into(), ..message("a", "x", 1) });
+        rig.publish(1, message("a", "x", 1).with_publisher(&format!("p{i}")));
         for (node, ..) in handed(rig) {
             shares[clients.len() + node as usize - 1] += 1;
         }
@@ -342,7 +342,7 @@ fn a_hash_keeps_a_publisher_or_a_topic_with_a_member() {
         for i in 0..60 {
             let (topic, publisher) = (format!("t{}", i % 6), format!("c{}", i / 10));
             let key = if strategy == Strategy::HashTopic { &topic } else { &publisher };
-            rig.publish(1, Message { publisher: publisher.as_str().into(), ..message(&topic, key, 1) });
+            rig.publish(1, message(&topic, key, 1).with_publisher(publisher.as_str()));
         }
         let keys = ["p", "q", "r"].map(|client| held(&rig, client).into_iter().collect::<BTreeSet<_>>());
         assert_eq!(keys.iter().map(BTreeSet::len).sum::<usize>(), 6, "{strategy}: {keys:?}");

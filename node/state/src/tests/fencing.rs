@@ -19,11 +19,7 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
     let publish = |retain, packet_id| {
         Command::Publish(Publish {
             exactly_once: Some((incarnation, packet_id)),
-            ..Publish::new(Arc::new(Message {
-                publisher: publisher.into(),
-                retain,
-                ..message("a", "late", 2)
-            }))
+            ..Publish::new(Arc::new(Message { retain, ..message("a", "late", 2) }.with_publisher(publisher)))
         })
     };
     vec![
@@ -57,7 +53,7 @@ fn commands(client: &str, incarnation: Incarnation) -> Vec<(&'static str, Comman
             "a retained publish of QoS 1",
             Command::Publish(Publish {
                 fence: Some(incarnation),
-                ..Publish::new(Arc::new(Message { publisher: publisher.into(), ..retained("a", "late", 1) }))
+                ..Publish::new(Arc::new(retained("a", "late", 1).with_publisher(publisher)))
             }),
         ),
         ("a publish of QoS 2 sent again", publish(false, 7)),
@@ -86,7 +82,7 @@ fn session(rig: &mut Rig) -> Incarnation {
     for (topic, qos) in [("a", 1), ("a", 2), ("b", 1)] {
         rig.publish(3, message(topic, "queued", qos));
     }
-    let own = Message { publisher: "c".into(), ..message("a", "own", 2) };
+    let own = message("a", "own", 2).with_publisher("c");
     let command =
         Command::Publish(Publish { exactly_once: Some((incarnation, 7)), ..Publish::new(Arc::new(own)) });
     assert!(matches!(rig.run(1, command), Outcome::Published { duplicate: false, .. }));

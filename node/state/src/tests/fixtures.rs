@@ -69,11 +69,7 @@ fn commands() -> Vec<Command> {
         server_reference: "mqtt.example:1883".into(),
         connections_max: 100_000,
     };
-    let full = Message {
-        properties: b"\x01\x01".as_slice().into(),
-        expires_at_ms: 5_000,
-        ..retained("a/b", "payload", 2)
-    };
+    let full = Message { expires_at_ms: 5_000, ..retained("a/b", "payload", 2) }.with_properties(b"\x01\x01");
     let message = Arc::new(full);
     let will = Will { message: message.clone(), expiry_s: Some(60), delay_s: 5 };
     vec![
@@ -174,7 +170,7 @@ pub(super) fn everything() -> State {
     rig.publish(2, message("b/d", "exactly once", 2));
     rig.progress(1, "c", inc, &[(0, Done), (1, Received)]);
     let exactly_once = Some((inc, 9));
-    let own = Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
+    let own = Arc::new(message("x", "own", 2).with_publisher("c"));
     rig.run(1, Command::Publish(Publish { exactly_once, ..Publish::new(own) }));
     rig.release(1, "c", inc, WillFate::Fire);
     rig.claim(2, clean("d"));

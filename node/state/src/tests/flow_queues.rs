@@ -32,7 +32,7 @@ fn queue(state: &State) -> &WorkQueue {
 
 /// Of ten bytes.
 pub(super) fn reading(qos: usize) -> Arc<Message> {
-    Arc::new(Message { publisher: "c1".into(), ..message("t/1", "21.50", qos) })
+    Arc::new(message("t/1", "21.50", qos).with_publisher("c1"))
 }
 
 pub(super) fn publish(message: Arc<Message>) -> Command {
@@ -50,7 +50,7 @@ pub(super) fn letter() -> FlowLetter {
 #[test]
 fn it_takes_any_qos_but_not_what_the_flow_rejects_or_has_published() {
     let mut rig = routed();
-    let (own, skipped) = (Message { publisher: SESSION.into(), ..message("t/1", "x", 1) }, [flow_queue("f")]);
+    let (own, skipped) = (message("t/1", "x", 1).with_publisher(SESSION), [flow_queue("f")]);
     for (command, size) in [
         (publish(reading(0)), 1),
         (publish(reading(1)), 2),

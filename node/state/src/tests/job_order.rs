@@ -198,7 +198,7 @@ fn each_key_runs_in_order_whatever_happens_to_its_jobs() {
             }
             rig.collect();
             let feed = queue(&rig).feed;
-            let topic = |position| &rig.records.by_address[&Address { feed, position }].message.topic;
+            let topic = |position| rig.records.by_address[&Address { feed, position }].message.topic();
             let mut seen = BTreeSet::new();
             let oldest: Vec<JobId> =
                 queue(&rig).unfinished(0).filter(|job| seen.insert(topic(*job))).collect();

@@ -14,7 +14,7 @@ fn one_step_of_a_listing_visits_a_bounded_number_of_topics() {
     let (mut from, mut steps, mut found) = (Some(Box::<str>::default()), 0, Vec::new());
     while let Some(next) = from {
         from = rig.state.retained().list("+/wanted", &next, |message| {
-            found.push(message.topic.to_string());
+            found.push(message.topic().to_string());
             true
         });
         steps += 1;
@@ -35,7 +35,7 @@ fn a_message_that_was_not_taken_comes_first_on_the_next_page() {
         let next = rig.state.retained().list(filter, from, |message| {
             let has_room = found.len() < 2;
             if has_room {
-                found.push(message.topic.to_string());
+                found.push(message.topic().to_string());
             }
             has_room
         });

@@ -295,7 +295,7 @@ impl Rig {
     /// Topics of the messages that the last pack delivered on all nodes.
     pub fn delivered(&self) -> Vec<String> {
         let topic = |e: &Effect| match e {
-            Effect::Deliver { message, .. } => Some(message.topic.to_string()),
+            Effect::Deliver { message, .. } => Some(message.topic().to_string()),
             _ => None,
         };
         self.effects.iter().filter_map(topic).collect()
@@ -380,7 +380,7 @@ fn claimed(outcome: Outcome) -> (Incarnation, bool) {
 pub(super) fn resumed(state: &State, replays: &mut Replays, client: &str) -> Vec<(String, String, u32)> {
     let (mut given, mut visits) = (Vec::new(), usize::MAX);
     let resumed = state.retained().resume(replays, client, &mut visits, &mut |r| {
-        given.push((r.message.topic.to_string(), text(r.message), r.subscription_id));
+        given.push((r.message.topic().to_string(), text(r.message), r.subscription_id));
         true
     });
     assert_eq!(resumed, Resumed::Finished);
@@ -388,7 +388,7 @@ pub(super) fn resumed(state: &State, replays: &mut Replays, client: &str) -> Vec
 }
 
 pub(super) fn text(message: &Message) -> String {
-    String::from_utf8_lossy(&message.payload).into_owned()
+    String::from_utf8_lossy(message.payload()).into_owned()
 }
 
 pub(super) fn clean(client: &str) -> Claim {
@@ -412,13 +412,10 @@ pub(super) fn will(topic: &str, delay_s: u32) -> Option<Will> {
 
 pub(super) fn message(topic: &str, payload: &str, qos: usize) -> Message {
     Message {
-        topic: topic.into(),
-        payload: payload.as_bytes().into(),
-        properties: Box::default(),
+        content: mqtt::Content::new(topic, payload.as_bytes(), &[], "publisher"),
         qos: QOS[qos],
         retain: false,
         expires_at_ms: 0,
-        publisher: "publisher".into(),
     }
 }
 

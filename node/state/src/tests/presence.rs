@@ -42,7 +42,7 @@ pub(super) fn log_off(
 /// The messages that the last pack had delivered: topic and payload.
 pub(super) fn told(rig: &Rig) -> Vec<String> {
     let message = |e: &Effect| match e {
-        Effect::Deliver { message, .. } => Some(format!("{} {}", message.topic, text(message))),
+        Effect::Deliver { message, .. } => Some(format!("{} {}", message.topic(), text(message))),
         _ => None,
     };
     rig.effects.iter().filter_map(message).collect()
@@ -309,7 +309,7 @@ fn a_newer_message_does_not_overtake_the_first_one() {
     assert!(replays.is_ahead(topic));
     let mut early = 0;
     rig.state.retained().catch_up(&mut replays, "", topic, &mut |replayed| {
-        early += usize::from(*replayed.message.topic == *topic);
+        early += usize::from(*replayed.message.topic() == *topic);
         true
     });
     assert_eq!((early, replays.is_empty()), (1, true));

@@ -112,7 +112,7 @@ fn exactly_once_publishes_a_packet_id_once_until_it_is_forgotten() {
     let publish = |inc| {
         Command::Publish(Publish {
             exactly_once: Some((inc, 7)),
-            ..Publish::new(Arc::new(Message { publisher: "p".into(), ..message("a", "x", 2) }))
+            ..Publish::new(Arc::new(message("a", "x", 2).with_publisher("p")))
         })
     };
     assert_eq!(rig.run(1, publish(inc)), Outcome::Published { matched: 1, duplicate: false });

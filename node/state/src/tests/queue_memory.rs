@@ -107,7 +107,7 @@ fn only_what_is_stalled_and_frees_memory_is_spilled() {
     assert_eq!(rig.spill(SpillRules { referenced_bytes_max: 1, ..rules }), 0);
     assert_eq!(rig.spill(SpillRules { written_bytes_max: 1, ..rules }), 0);
     assert_eq!(rig.spill(rules), 1);
-    let stored: Vec<_> = rig.records.by_address.values().map(|record| &*record.message.topic).collect();
+    let stored: Vec<_> = rig.records.by_address.values().map(|record| record.message.topic()).collect();
     assert_eq!(stored, ["pair"]);
     assert_eq!((rig.drain("pair-0").len(), rig.drain("pair-1").len()), (1, 1));
 }

@@ -39,7 +39,7 @@ fn drain(rig: &mut Rig) -> (Vec<String>, usize) {
         cancelled += page.revoked.len();
         for item in page.items {
             let ReaderDelivery { tag, offset } = item.reader.expect("a tag");
-            topics.push(reader_topic(&tag.prefix, offset.expect("a message"), &item.message.topic));
+            topics.push(reader_topic(&tag.prefix, offset.expect("a message"), item.message.topic()));
         }
     }
 }

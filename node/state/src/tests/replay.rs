@@ -55,11 +55,9 @@ fn filter() -> impl Strategy<Value = Box<str>> {
 fn any_message() -> impl Strategy<Value = Message> {
     let expires = prop_oneof![4 => Just(0u64), 1 => 1..200_000u64];
     (topic(), "[xy]{0,3}", 0..3usize, any::<bool>(), expires, 0..6u8).prop_map(
-        |(topic, payload, qos, retain, expires_at_ms, publisher)| Message {
-            retain,
-            expires_at_ms,
-            publisher: client_id(publisher).into(),
-            ..message(&topic, &payload, qos)
+        |(topic, payload, qos, retain, expires_at_ms, publisher)| {
+            Message { retain, expires_at_ms, ..message(&topic, &payload, qos) }
+                .with_publisher(&client_id(publisher))
         },
     )
 }
@@ -209,7 +207,7 @@ fn command(draft: Draft, state: &State) -> Command {
             Command::Progress { client, incarnation, steps }
         }
         What::ExactlyOnce(id, message) => {
-            let message = Arc::new(Message { publisher: client.as_ref().into(), ..message });
+            let message = Arc::new(message.with_publisher(client.as_ref()));
             Command::Publish(Publish { exactly_once: Some((incarnation, id)), ..Publish::new(message) })
         }
         What::Forget(packet_id) => Command::Forget { client, incarnation, packet_id },

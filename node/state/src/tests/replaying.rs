@@ -55,7 +55,7 @@ impl Subscriber {
     /// Receives and acknowledges up to `at_once` messages; returns how many there were.
     fn take(&mut self, rig: &mut Rig, at_once: usize) -> usize {
         let page = rig.state.sessions().deliveries("c", self.incarnation, 0, at_once).items;
-        self.got.extend(page.iter().map(|s| (s.message.topic.to_string(), text(&s.message), s.retain)));
+        self.got.extend(page.iter().map(|s| (s.message.topic().to_string(), text(&s.message), s.retain)));
         let steps: Vec<_> = page.iter().map(|s| (s.seq, Done)).collect();
         rig.progress(self.node, "c", self.incarnation, &steps);
         rig.replay_on();
@@ -250,7 +250,7 @@ fn changes_during_a_replay_arrive_as_live_messages() {
 fn expired_and_own_messages_are_not_replayed() {
     let mut rig = with_many(1);
     rig.publish(1, Message { expires_at_ms: 1000, ..retained("zz/expires", "x", 1) });
-    rig.publish(1, Message { publisher: "c".into(), ..retained("zz/own", "x", 1) });
+    rig.publish(1, retained("zz/own", "x", 1).with_publisher("c"));
     let mut c = Subscriber::connect(&mut rig, 1);
     let mut no_local = sub("#", 1);
     no_local.options.no_local = true;
@@ -345,7 +345,7 @@ proptest! {
                     let topic = TOPICS[topic];
                     if replays.is_ahead(topic) {
                         rig.state.retained().catch_up(&mut replays, "", topic, &mut |r| {
-                            given.push((r.message.topic.to_string(), text(r.message)));
+                            given.push((r.message.topic().to_string(), text(r.message)));
                             true
                         });
                     }
@@ -365,7 +365,7 @@ proptest! {
                         let taken = left > 0;
                         if taken {
                             left -= 1;
-                            given.push((r.message.topic.to_string(), text(r.message)));
+                            given.push((r.message.topic().to_string(), text(r.message)));
                         }
                         taken
                     });

@@ -45,7 +45,7 @@ fn sessions_and_messages_are_restored_and_the_old_nodes_are_gone() {
     let (incarnation, present) = rig.claim(1, persistent("c"));
     assert!(present && incarnation > old.sessions().client("c").expect("the session").incarnation);
     // Its own QoS 2 publish was not released yet.
-    let own = Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
+    let own = Arc::new(message("x", "own", 2).with_publisher("c"));
     let again = Command::Publish(Publish { exactly_once: Some((incarnation, 9)), ..Publish::new(own) });
     assert_eq!(rig.run(1, again), Outcome::Published { matched: 0, duplicate: true });
 }
@@ -161,7 +161,7 @@ fn wills_of_clients_that_were_connected_are_due() {
     let topics = |rig: &mut Rig| {
         rig.resume(1, "watcher");
         let mut topics: Vec<_> =
-            rig.deliveries("watcher").iter().map(|s| s.message.topic.to_string()).collect();
+            rig.deliveries("watcher").iter().map(|s| s.message.topic().to_string()).collect();
         topics.sort();
         topics
     };
@@ -178,7 +178,7 @@ fn packet_ids_that_the_client_may_have_seen_since_are_skipped() {
     let (incarnation, _) = rig.claim(1, persistent("c"));
     rig.subscribe(1, "c", incarnation, &[sub("a", 2)]);
     rig.publish(1, message("a", "before", 2));
-    let own = || Arc::new(Message { publisher: "c".into(), ..message("x", "own", 2) });
+    let own = || Arc::new(message("x", "own", 2).with_publisher("c"));
     let publish = |incarnation| {
         Command::Publish(Publish { exactly_once: Some((incarnation, 9)), ..Publish::new(own()) })
     };

@@ -42,7 +42,7 @@ fn commands_of_a_superseded_incarnation_are_stale() {
         Command::Forget { client: client.clone(), incarnation: old, packet_id: 1 },
         Command::Publish(Publish {
             exactly_once: Some((old, 1)),
-            ..Publish::new(Arc::new(Message { publisher: "c".into(), ..message("a", "1", 2) }))
+            ..Publish::new(Arc::new(message("a", "1", 2).with_publisher("c")))
         }),
         subscribe("nobody", old, vec![sub("a", 1)]),
     ];
@@ -63,7 +63,7 @@ fn a_new_subscription_queues_the_retained_messages_in_topic_order() {
     rig.subscribe(1, "c", inc, &[Subscription { id: 5, ..sub("a/+", 1) }]);
     assert_eq!(rig.woken(), ["c"]);
     let stored = rig.deliveries("c");
-    let seen: Vec<_> = stored.iter().map(|s| (&*s.message.topic, s.seq, s.retain, s.dup)).collect();
+    let seen: Vec<_> = stored.iter().map(|s| (s.message.topic(), s.seq, s.retain, s.dup)).collect();
     assert_eq!(seen, [("a/b", 0, true, false), ("a/z", 1, true, false)]);
     assert!(stored.iter().all(|s| s.qos == QoS::AtLeastOnce && s.subscription_ids == [5]));
     assert_eq!(rig.retained("a/+"), ["a/b", "a/q", "a/z"]);
@@ -121,7 +121,7 @@ fn retain_handling_decides_what_a_repeated_subscription_gets() {
 #[test]
 fn shared_and_expired_and_own_messages_are_not_retained_for_a_subscriber() {
     let mut rig = Rig::new(1);
-    rig.publish(1, Message { publisher: "c".into(), ..retained("a", "own", 1) });
+    rig.publish(1, retained("a", "own", 1).with_publisher("c"));
     rig.publish(1, Message { expires_at_ms: 10, ..retained("b", "old", 1) });
     rig.tick(10);
     let (inc, _) = rig.claim(1, persistent("c"));

@@ -63,7 +63,7 @@ fn anonymous_clients_share_message_ids_only_within_a_tenant() {
     for (publisher, total) in
         [("$tenant/a/c", 1), ("$tenant/b/c", 2), ("$tenant/a/d", 2), ("c", 3), ("$tenant/x/c", 3)]
     {
-        rig.run(1, publish("", Message { publisher: publisher.into(), ..with_id("$tenant/a/t", 7) }));
+        rig.run(1, publish("", with_id("$tenant/a/t", 7).with_publisher(publisher)));
         assert_eq!(rig.state.streams().get("all").expect("declared").tail.messages, total, "{publisher}");
     }
 }

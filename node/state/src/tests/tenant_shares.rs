@@ -27,7 +27,7 @@ impl Via {
             Self::Api => ("", ""),
         };
         let message = with_id(&format!("{prefix}t/{number}"), number);
-        (user.to_owned(), Message { publisher: publisher.into(), ..message })
+        (user.to_owned(), message.with_publisher(publisher))
     }
 }
 
@@ -56,7 +56,7 @@ fn retain((user, message): (String, Message)) -> Command {
 
 fn delay((user, message): (String, Message)) -> Command {
     let user = (!user.is_empty()).then(|| user.into());
-    let sender = (!message.publisher.is_empty()).then(|| Sender { user, ..Sender::default() });
+    let sender = (!message.publisher().is_empty()).then(|| Sender { user, ..Sender::default() });
     let delayed = Arc::new(Delayed { message: Arc::new(message), due_ms: u64::MAX, sender });
     let limits = DelayedLimits { messages: LIMIT, ..DelayedLimits::default() };
     let half = DelayedLimits { messages: LIMIT / 2, ..limits };

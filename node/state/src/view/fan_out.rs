@@ -38,7 +38,7 @@ impl RoutingView<'_> {
     /// Each subscription opens or closes a cursor, and the will may be published.
     fn claim_fan_out(self, claimed: &Claimed, clean_fan_out: &dyn Fn(&str) -> usize) -> usize {
         let of_will = claimed.will().map_or(0, |will| {
-            let topic = &*will.message.topic;
+            let topic = will.message.topic();
             deferred_fan_out(self.fan_out(topic), clean_fan_out(topic), will.message.size_bytes())
         });
         claimed.session().map_or(0, |session| session.subs.len() + self.requeue_fan_out(session)) + of_will

@@ -239,17 +239,17 @@ impl<'a> RoutingView<'a> {
 
     /// Up to `max` offline sessions that queue this message, and an upper bound of how many were left out.
     pub fn offline_recipients(self, message: &Message, max: usize) -> (Vec<OfflineRecipient>, usize) {
-        let matching = self.routing.index.search(&message.topic);
+        let matching = self.routing.index.search(message.topic());
         let queues_offline = |(client, sub): &(&Arc<str>, &Sub)| {
             sub.is_durable()
-                && !sub.excludes(client, &message.publisher)
+                && !sub.excludes(client, message.publisher())
                 && !client.starts_with(CONSUMER_PREFIX)
                 && self.sessions.owner(client, &self.cluster.nodes).is_none()
         };
         let first = matching
             .sessions()
             .map(|sessions| sessions.iter().filter(queues_offline).take(max.saturating_add(1)));
-        let hits = per_session(hits(first, &message.publisher));
+        let hits = per_session(hits(first, message.publisher()));
         let omitted =
             if hits.len() > max { matching.sessions().map(Subscribers::len).sum::<usize>() - max } else { 0 };
         let recipients = hits.iter().take(max).map(|hit| OfflineRecipient {

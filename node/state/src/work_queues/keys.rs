@@ -32,9 +32,9 @@ impl OrderKey {
             topic.split('/').nth(usize::from(level).saturating_sub(1)).unwrap_or(topic)
         }
         match self {
-            Self::Topic => Cow::Borrowed(&message.topic),
-            Self::Publisher => Cow::Borrowed(&message.publisher),
-            Self::Level(level) => match local_to_sink(queue, &message.topic) {
+            Self::Topic => Cow::Borrowed(message.topic()),
+            Self::Publisher => Cow::Borrowed(message.publisher()),
+            Self::Level(level) => match local_to_sink(queue, message.topic()) {
                 Cow::Borrowed(topic) => nth(topic, level).into(),
                 Cow::Owned(topic) => nth(&topic, level).to_owned().into(),
             },

@@ -114,9 +114,9 @@ fn pending_info(
     QueuedInfo {
         position: pending.position,
         packet_id: pending.reserved.then(|| packet_id_of(pending.position)),
-        topic: message.as_ref().map(|message| message.topic.to_string()),
+        topic: message.as_ref().map(|message| message.topic().to_string()),
         qos: pending.qos as u8,
-        bytes: message.as_ref().map(|message| message.payload.len() as u64),
+        bytes: message.as_ref().map(|message| message.payload().len() as u64),
         age_s: Some(now_ms.saturating_sub(pending.received_ms) / 1_000),
         sent: match next {
             Some(next) => Some(pending.dup || pending.position < next),
@@ -131,9 +131,9 @@ fn unsettled_info(unsettled: &Unsettled) -> QueuedInfo {
     QueuedInfo {
         position: unsettled.position,
         packet_id: unsettled.sent.then(|| packet_id_of(unsettled.position)),
-        topic: message.map(|message| message.topic.to_string()),
+        topic: message.map(|message| message.topic().to_string()),
         qos: unsettled.qos as u8,
-        bytes: message.map(|message| message.payload.len() as u64),
+        bytes: message.map(|message| message.payload().len() as u64),
         age_s: None,
         sent: Some(unsettled.sent),
     }

@@ -156,8 +156,8 @@ impl Tree {
             let mut found = Vec::new();
             let rest = state.retained().list("#", &next, |message| {
                 let has_room = children.len() + found.len() < limit;
-                if has_room && message.topic.contains(text) && !self.filters.contains(&*message.topic) {
-                    found.push(message.topic.to_string());
+                if has_room && message.topic().contains(text) && !self.filters.contains(message.topic()) {
+                    found.push(message.topic().to_string());
                 }
                 has_room
             });
@@ -181,7 +181,7 @@ fn first_retained(state: &Replica, prefix: &str, from: &str) -> Option<String> {
     loop {
         let mut first = None;
         let next = state.retained().list(&filter, &from, |message| {
-            first = Some(message.topic.to_string());
+            first = Some(message.topic().to_string());
             false
         });
         match (first, next) {

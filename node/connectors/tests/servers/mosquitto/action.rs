@@ -52,11 +52,11 @@ async fn another_broker_passes_on_where_a_message_has_been() {
     deliver(&mut *lane, &items(0..1)).await;
     let mut returned = items(1..2);
     let message = subscriber.next_message().await.expect("a message").message;
-    let properties = ForwardProperties::from_wire(&message.properties).expect("checked");
+    let properties = ForwardProperties::from_wire(message.properties()).expect("checked");
     let hops: Vec<_> = properties.user_properties().iter().collect();
     assert_eq!(hops, [("rookery-hops", "here")]);
     // It comes back to this cluster, and does not go out again.
-    returned[0].properties = message.properties.into();
+    returned[0].properties = message.properties().into();
     returned.extend(items(2..3));
     assert_eq!(lane.deliver(&returned).await.outcomes, [Outcome::Skipped, Outcome::Delivered]);
     assert_eq!(numbers(&mut subscriber, 2).await, [2]);

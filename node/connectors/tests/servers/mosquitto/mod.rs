@@ -91,8 +91,8 @@ async fn numbers(subscriber: &mut Session, last: usize) -> Vec<usize> {
     while numbers.last() != Some(&last) {
         let message = tokio::time::timeout(SOON, subscriber.next_message()).await;
         let message = message.expect("in time").expect("a message").message;
-        assert_eq!(&*message.topic, "s/a b/ü");
-        numbers.push(String::from_utf8_lossy(&message.payload).parse().expect("a number"));
+        assert_eq!(message.topic(), "s/a b/ü");
+        numbers.push(String::from_utf8_lossy(message.payload()).parse().expect("a number"));
     }
     numbers
 }

@@ -11,7 +11,7 @@ use crate::Id;
 use crate::testing::{LIMITS, keeper, queue, waiting};
 
 fn index(waiting: &Waiting) -> u64 {
-    let payload = std::str::from_utf8(&waiting.arrival.message.payload).expect("text");
+    let payload = std::str::from_utf8(waiting.arrival.message.payload()).expect("text");
     assert_eq!(payload, waiting.id.index.to_string());
     waiting.id.index
 }

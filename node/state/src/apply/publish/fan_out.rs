@@ -48,7 +48,7 @@ impl FanOut<'_> {
             sessions.wake(client, cluster, queues, cx);
         }
         if message.qos > QoS::AtMostOnce {
-            for (filter, _) in matches.durable(&message.publisher) {
+            for (filter, _) in matches.durable(message.publisher()) {
                 reach.queued = reach.queued.saturating_add(queues.feeds.append(filter, message.size_bytes()));
             }
         }
@@ -75,7 +75,7 @@ impl FanOut<'_> {
         let size_bytes = message.size_bytes();
         let queued_message = OnceCell::new();
         let is_queued = |hit: &&Hit<'_>| hit.qos.min(message.qos) > QoS::AtMostOnce;
-        for copies in matches.hits(&message.publisher).chunk_by(|a, b| a.client == b.client) {
+        for copies in matches.hits(message.publisher()).chunk_by(|a, b| a.client == b.client) {
             let client = copies[0].client;
             for hit in copies.iter().filter(|hit| !is_queued(hit)) {
                 let owner = sessions.session(client).and_then(|session| session.owner());

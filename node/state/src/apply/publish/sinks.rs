@@ -45,7 +45,7 @@ impl PublishHandler<'_> {
                     consumer: sink.clone().into(),
                     reason: DropReason::QueueFull,
                     count: 1,
-                    topic: Some(message.topic.clone()),
+                    topic: Some(message.topic().into()),
                 }));
                 continue;
             }

@@ -241,7 +241,7 @@ impl RetainedItem {
 
     pub(crate) fn owner(&self) -> Option<Owner> {
         let RetainedOwner { user } = self.owner.as_ref()?;
-        Some(Owner::of_publisher(user.as_ref(), &self.message.publisher))
+        Some(Owner::of_publisher(user.as_ref(), self.message.publisher()))
     }
 }
 
