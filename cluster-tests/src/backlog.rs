@@ -130,6 +130,16 @@ impl Series {
         client.disconnect().expect("disconnects");
     }
 
+    /// For a [`short_log`]. The log is purged a tick after a snapshot, and so before the next one.
+    pub fn publish_until_log_is_purged(&mut self, cluster: &Cluster, i: usize) {
+        let written = || cluster.metric(i, "rookery_snapshots_written_total");
+        for _ in 0..2 {
+            let before = written();
+            self.publish(cluster.mqtt(i), 2 * MIB);
+            eventually("another snapshot", TIMEOUT, || (written() > before).then_some(()));
+        }
+    }
+
     /// Publishes the next message and returns the reason code. If it is refused, the next attempt has the same number.
     ///
     /// # Errors

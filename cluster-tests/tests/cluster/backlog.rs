@@ -95,6 +95,7 @@ fn a_new_node_copies_the_backlog_and_serves_it_alone() {
     let session = backlog.session(cluster.mqtt(1));
     backlog.publish(cluster.mqtt(1), 6 * MIB);
     wait_stored(&mut cluster, 1, 4 * MIB);
+    backlog.publish_until_log_is_purged(&cluster, 1);
 
     let new = cluster.add(1);
     assert!(cluster.metric(new, "rookery_snapshots_received_total") > 0.0, "the log was not purged");

@@ -19,7 +19,6 @@ use crate::dashboard::wait_for_alarm;
 
 const MISSING: &str = "rookery_backlog_missing_messages";
 const REPAIRED: &str = "rookery_backlog_repaired_messages_total";
-const SNAPSHOTS: &str = "rookery_snapshots_written_total";
 
 /// Publishes a backlog for `N` offline sessions, and waits until every node has most of it in files.
 fn fill<const N: usize>(cluster: &mut Cluster) -> (Series, [Options; N]) {
@@ -197,12 +196,7 @@ fn unsynced_writes_of_all_nodes_are_restored_from_the_log() {
 fn a_node_with_damaged_snapshots_keeps_its_message_files() {
     let mut cluster = Cluster::start_with(1, &short_log(""));
     let (mut backlog, [session]) = fill(&mut cluster);
-    // The log is purged after a snapshot, and so before the next one.
-    for _ in 0..2 {
-        let before = cluster.metric(1, SNAPSHOTS);
-        backlog.publish(cluster.mqtt(1), 2 * MIB);
-        eventually("another snapshot", TIMEOUT, || (cluster.metric(1, SNAPSHOTS) > before).then_some(()));
-    }
+    backlog.publish_until_log_is_purged(&cluster, 1);
     cluster.node(1).stop();
     let (files, snapshots) = (message_files(&mut cluster, 1), cluster.node(1).data_dir().join("snapshot"));
 
