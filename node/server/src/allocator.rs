@@ -20,6 +20,8 @@ unsafe extern "C" {
 
 /// `mi_option_purge_delay`, in milliseconds.
 const PURGE_DELAY: c_int = 15;
+/// `mi_option_page_max_reclaim`, in pages per thread and size class. Negative: unlimited.
+const PAGE_MAX_RECLAIM: c_int = 41;
 
 /// Returns the free pages to the system. Blocks.
 ///
@@ -65,6 +67,19 @@ impl Drop for EagerPurge {
 pub struct Allocator;
 
 impl Allocator {
+    /// Bounds the pages that a thread takes back by freeing a block in them.
+    ///
+    /// Only a page's owner notices that other threads have emptied it. `apply` allocates what the event loops free, and
+    /// its thread goes idle whenever it hands off the runtime, so each handoff would strand a whole fan-out.
+    pub fn limit_page_reclaim() {
+        // SAFETY: the option exists, and is one word, which mimalloc reads anew for each page.
+        unsafe {
+            if mi_option_get(PAGE_MAX_RECLAIM) < 0 {
+                mi_option_set(PAGE_MAX_RECLAIM, 4);
+            }
+        }
+    }
+
     /// Opts the process out of transparent huge pages, unless the operator has set mimalloc's `MIMALLOC_ALLOW_THP`.
     ///
     /// Where they are set to `always`, touching one byte makes 2 MiB resident, and khugepaged faults in again what
@@ -169,6 +184,31 @@ mod tests {
         let eager = EagerPurge::begin();
         assert_eq!(eager.usual_delay_ms, 1_000, "mimalloc has renumbered its options");
         assert!(is_returned(|| ()));
+    }
+
+    #[test]
+    fn an_idle_thread_does_not_keep_what_another_has_freed() {
+        Allocator::limit_page_reclaim();
+        let anonymous = || crate::memory::resident_and_anonymous_bytes().unwrap().1;
+        let layout = Layout::from_size_align(11_000, NATURAL_ALIGN).unwrap();
+        // SAFETY: the size is not zero, and the block is written within its layout.
+        let allocate = |_| unsafe {
+            let block = Allocator.alloc(layout);
+            block.write_bytes(1, layout.size());
+            block.expose_provenance()
+        };
+        let (blocks, peak): (Vec<_>, _) = ((0..6_000).map(allocate).collect(), anonymous());
+        // SAFETY: each block is freed once, with its layout.
+        let free =
+            |at: &usize| unsafe { Allocator.dealloc(std::ptr::with_exposed_provenance_mut(*at), layout) };
+        blocks.iter().step_by(2).for_each(free);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                blocks.iter().skip(1).step_by(2).for_each(free);
+                purge();
+            });
+        });
+        assert!(anonymous() + (40 << 20) < peak, "{} of {peak} bytes remain", anonymous());
     }
 
     /// The smallest distance between blocks of this size.
