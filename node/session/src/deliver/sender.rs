@@ -10,7 +10,7 @@ use super::copies::Names;
 use super::sending::{Queued, Sending};
 use super::window::{Awaits, Unacknowledged, packet_id_of};
 use super::{Copies, Delivered, Delivery, DeliveryStage, GroupDelivery, SentMessage, is_expired};
-use crate::charge::ALLOWANCE_BYTES;
+use crate::charge::{ALLOWANCE_BYTES, held_bytes};
 use crate::outbound::{Outbound, packet_bytes};
 use crate::{Conn, Event, Metric};
 
@@ -105,7 +105,7 @@ impl<'a> Sender<'a> {
     ) -> Result<Delivered, Metric> {
         let (publication, maximum) = (delivery.publication, self.out.receive_maximum);
         if !self.out.sending().has_room_at_once(maximum)
-            || !self.out.reserve(self.conn, packet_bytes(publication))
+            || !self.out.reserve(self.conn, in_flight_bytes(publication, delivery.share))
         {
             if !self.out.sending().can_enqueue(publication.size_bytes(), self.conn.limits()) {
                 return Err(Metric::DroppedQueueFull);
@@ -161,7 +161,7 @@ impl<'a> Sender<'a> {
             self.append_queued(&queued, 0, now_ms);
         }
         while let Some(next) = self.out.try_sending().and_then(|sending| sending.next_queued(maximum)) {
-            let bytes = packet_bytes(&next.message.borrow());
+            let bytes = in_flight_bytes(&next.message.borrow(), next.share);
             if !self.out.reserve(self.conn, bytes) {
                 return;
             }
@@ -305,6 +305,12 @@ fn append_publish(
         aliases.assign(publication.topic, alias);
     }
     true
+}
+
+/// The packet, and the copy that a shared subscription [keeps](keep) until the acknowledgement.
+#[inline]
+fn in_flight_bytes(publication: &Publication<'_>, share: Option<GroupDelivery>) -> usize {
+    packet_bytes(publication) + share.map_or(0, |_| held_bytes(publication))
 }
 
 fn keep(

@@ -187,6 +187,21 @@ fn unacknowledged_messages_of_a_shared_subscription_are_charged() {
 }
 
 #[test]
+fn a_fan_out_to_many_shared_subscriptions_reserves_their_copies() {
+    let all = clients(60, false);
+    let (payload, qos) = (vec![b'x'; LARGE], QoS::AtLeastOnce);
+    let (publication, share) =
+        (publication("t", &payload, qos, 0), Some(GroupDelivery { group: 1, moves: 0 }));
+    let delivery = Delivery { publication: &publication, qos, retain: false, subscription_ids: &[], share };
+    batch_writes(|| {
+        let is_sent =
+            |h: &&Harness| h.conn.deliveries().deliver(&delivery, &Copies::default(), 0) == Delivered::Sent;
+        let sent = all.iter().take_while(is_sent).count();
+        assert!(sent > 0 && buffered(&all[0]) >= (2 * sent * LARGE) as u64, "{sent} sent");
+    });
+}
+
+#[test]
 fn a_stalled_client_is_evicted_only_when_others_are_refused() {
     let mut all = clients(2, false);
     stall(&all[0]);
