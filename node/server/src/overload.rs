@@ -140,7 +140,7 @@ impl Watched {
         let memory = &self.context.memory;
         memory.set(
             Category::Connections,
-            self.context.counters.get(Metric::SocketBytes) + session::pool::idle_bytes(),
+            self.context.counters.get(Metric::SocketBytes) + session::overhead::bytes(),
         );
         memory.set_resident(anonymous);
         let used = memory.usage().total();

@@ -24,6 +24,7 @@ mod namespace;
 mod notice;
 mod order;
 mod outbound;
+pub mod overhead;
 pub mod overload;
 pub mod pool;
 mod service;

@@ -11,6 +11,7 @@ use state::{Epoch, LogIndex, NodeId};
 
 use super::charge::{ALLOWANCE_BYTES, held_bytes};
 use super::{AckTicket, Conn};
+use crate::overhead::Counted;
 
 /// A client with this many publishes under way is not read until half of them are done. It is a small part of
 /// what may wait for the node's log, which all publishers share.
@@ -71,6 +72,7 @@ pub struct PublishOrder {
     over: bool,
     /// Proposes the release that fires the will of a connection that has ended.
     will: Option<Box<dyn FnOnce() + Send>>,
+    _counted: Counted<Self>,
 }
 
 impl PublishOrder {

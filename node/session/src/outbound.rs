@@ -16,6 +16,7 @@ use super::deliver::Sending;
 use super::handshake::PendingConnack;
 use super::status::{Framing, Status, WriteState};
 use super::{pool, websocket};
+use crate::overhead::Counted;
 
 /// Room for the longest header of a WebSocket frame from a server.
 const FRAME_HEADER_MAX: usize = 10;
@@ -46,6 +47,7 @@ pub(super) struct Cold {
     pub closed_for: Option<ReasonCode>,
     /// Nothing is written until [`Handshake::release_output`](super::Handshake::release_output).
     pub held: bool,
+    _counted: Counted<Self>,
 }
 
 #[derive(Debug)]

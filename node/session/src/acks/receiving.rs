@@ -7,6 +7,7 @@ use mqtt::ReasonCode;
 use state::QuotaExceeded;
 
 use crate::AckTicket;
+use crate::overhead::Counted;
 
 /// A SUBSCRIBE or UNSUBSCRIBE with more filters than this is the only pending request of its connection, so
 /// the broker may take its time and still keep the order.
@@ -74,6 +75,7 @@ pub(crate) struct Receiving {
     pub subscription_waits: bool,
     /// The memory of a request that waits for its owner's turn at the log.
     pub held_request: Option<Box<Reservation>>,
+    _counted: Counted<Self>,
 }
 
 impl Receiving {

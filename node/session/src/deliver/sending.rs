@@ -12,6 +12,7 @@ use super::tracker::DeliveryTracker;
 use super::window::{Awaits, Unacknowledged, Window};
 use super::{Copies, Delivery, GroupDelivery, JobTicket};
 use crate::outbound::Outbound;
+use crate::overhead::Counted;
 use crate::{Limits, Service};
 
 /// How much a client has not yet received or acknowledged.
@@ -108,6 +109,7 @@ pub(crate) struct Sending {
     pub(super) skipped: Vec<QueueSeq>,
     /// The window's positions are those of the replicated queue.
     stored: bool,
+    _counted: Counted<Self>,
 }
 
 impl Sending {

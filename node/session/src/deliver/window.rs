@@ -8,7 +8,7 @@ use state::QueueSeq;
 use state::limits::PACKET_IDS;
 
 use super::{GroupDelivery, JobTicket};
-use crate::held_bytes;
+use crate::{held_bytes, overhead};
 
 /// With fewer entries than this, finished ones are not worth removing.
 const COMPACT_FROM: usize = 64;
@@ -85,9 +85,15 @@ pub(crate) struct Window {
     next: QueueSeq,
 }
 
+impl Drop for Window {
+    fn drop(&mut self) {
+        overhead::resize(self.flights.capacity() * size_of::<Flight>(), 0);
+    }
+}
+
 impl Window {
     pub fn starting_at(next: QueueSeq) -> Self {
-        Self { next, ..Self::default() }
+        Self { flights: VecDeque::new(), jobs: BTreeMap::new(), open: 0, kept_units: 0, next }
     }
 
     pub fn next(&self) -> QueueSeq {
@@ -167,7 +173,11 @@ impl Window {
     pub fn push(&mut self, seq: QueueSeq, awaits: Awaits, kept: Option<Box<Unacknowledged>>) {
         debug_assert!(seq >= self.next);
         self.kept_units += units_of(kept.as_deref());
+        let capacity = self.flights.capacity();
         self.flights.push_back(Flight { seq, awaits, kept });
+        if self.flights.capacity() > capacity {
+            overhead::resize(capacity * size_of::<Flight>(), self.flights.capacity() * size_of::<Flight>());
+        }
         self.open += 1;
         self.next = seq + 1;
     }

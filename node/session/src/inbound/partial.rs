@@ -7,6 +7,7 @@ use mqtt::ReasonCode;
 
 use super::{Batch, Inbound, Phase};
 use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES};
+use crate::overhead::Counted;
 use crate::{Conn, Metric, PublishOrder, Reason};
 
 /// An incomplete packet is evicted sooner than a consumer: it reserves far more than its client has sent, and nothing
@@ -23,6 +24,7 @@ pub(super) struct Partial {
     charge: Option<Box<Charge>>,
     /// The length at the last sign of progress.
     progress_len: usize,
+    _counted: Counted<Self>,
 }
 
 impl Partial {

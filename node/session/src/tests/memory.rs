@@ -202,6 +202,16 @@ fn a_fan_out_to_many_shared_subscriptions_reserves_their_copies() {
 }
 
 #[test]
+fn in_flight_windows_are_counted_until_their_connections_end() {
+    let (before, all) = (crate::overhead::bytes(), clients(400, false));
+    (0..500).for_each(|_| _ = fan_out(&all, b"x", QoS::AtLeastOnce));
+    let peak = crate::overhead::bytes();
+    assert!(peak > before + (3 << 20), "{peak}");
+    all.iter().for_each(|h| h.conn.out.lock().cold = None);
+    assert!(crate::overhead::bytes() + (3 << 20) < peak);
+}
+
+#[test]
 fn a_stalled_client_is_evicted_only_when_others_are_refused() {
     let mut all = clients(2, false);
     stall(&all[0]);
