@@ -334,7 +334,7 @@ fn others_wait_for(command: &Command) -> bool {
         Command::WorkQueue(WorkCommand::Report(report)) => {
             report.results.iter().any(|(_, result)| matches!(result, JobResult::DoneLate { .. }))
         }
-        Command::WorkQueue(_) => true,
+        Command::WorkQueue(_) | Command::Append { .. } => true,
         Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. } | DelayedChange::Deliver { .. }),
         // It may be part of any of them.
         Command::Part { last, .. } => *last,

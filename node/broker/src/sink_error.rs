@@ -63,4 +63,16 @@ impl LocalNode {
             Err(ChangeFailed::Abandoned(abandoned)) => Err(abandoned.into()),
         }
     }
+
+    /// See [`Command::Append`]. Returns how many messages had room.
+    ///
+    /// # Errors
+    /// See [`SinkError`].
+    pub async fn append_to_sink(
+        &self,
+        sink: state::Sink,
+        messages: Vec<std::sync::Arc<mqtt::Message>>,
+    ) -> Result<u64, SinkError> {
+        self.change_sink(Command::Append { sink, messages }).await
+    }
 }

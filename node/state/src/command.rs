@@ -223,9 +223,30 @@ pub enum Command {
     Spill {
         clients: Vec<Arc<str>>,
     },
+    Archive(crate::ArchiveCommand),
+    /// Adds messages to one stream or work queue without publishing them, as many as it has room for.
+    Append {
+        sink: crate::Sink,
+        messages: Vec<Arc<Message>>,
+    },
 }
 
 impl Command {
+    /// Whether an idle cluster proposes it too, and nobody would miss it after a restore.
+    pub fn is_housekeeping(&self) -> bool {
+        match self {
+            Self::Sweep { clients, routes } => clients.is_empty() && routes.is_empty(),
+            Self::Tick { .. }
+            | Self::Clock { .. }
+            | Self::ClockReport(_)
+            | Self::WallClock { .. }
+            | Self::Date(_)
+            | Self::StateBudget(_)
+            | Self::Archive(crate::ArchiveCommand::Report(_)) => true,
+            _ => false,
+        }
+    }
+
     /// The command without its [credential](Self::Authorized).
     #[inline]
     pub fn operation(&self) -> &Self {

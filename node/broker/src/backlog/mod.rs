@@ -183,10 +183,23 @@ impl Backlogs {
     /// # Errors
     /// [`Abandoned`]: this epoch of the node ended meanwhile.
     pub async fn freeze(&self) -> Result<(View<Frozen>, Pin), Abandoned> {
-        self.node.log.propose_and_wait(Log::no_op()).await?;
-        let pin = self.store.pin();
-        let state = self.node.loaded_state().await;
-        Ok((self.node.view(&state, State::freeze), pin))
+        self.freeze_at_entry().await.map(|(_, state, pin)| (state, pin))
+    }
+
+    /// As [`Self::freeze`], with the index of the last entry in that state.
+    ///
+    /// # Errors
+    /// The epoch has ended.
+    pub async fn freeze_at_entry(&self) -> Result<(state::LogIndex, View<Frozen>, Pin), Abandoned> {
+        let (node, store, (done, frozen)) =
+            (self.node.clone(), self.store.clone(), tokio::sync::oneshot::channel());
+        // The callback runs between two entries. Any other thread could see one half applied.
+        let freeze = move |applied: cluster::raft::Applied| {
+            let pin = store.pin();
+            (applied.at.index, node.view(&node.state(), State::freeze), pin)
+        };
+        self.node.log.propose(Log::no_op(), Box::new(move |applied| drop(done.send(applied.map(freeze)))));
+        frozen.await.unwrap_or(Err(Abandoned))
     }
 
     /// Stores the records among `effects`. Call this under the state's write lock: they must be readable as soon as the

@@ -134,7 +134,7 @@ impl LocalNode {
     }
 
     /// The cluster's date, in milliseconds since the Unix epoch. The state must not be locked.
-    pub(crate) fn date_ms(&self) -> u64 {
+    pub fn date_ms(&self) -> u64 {
         self.state().cluster().date_ms(env::wall_ms(), self.clock.now_ms())
     }
 

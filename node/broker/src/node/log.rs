@@ -137,6 +137,18 @@ impl Log {
         applied.await.unwrap_or(Err(Abandoned))
     }
 
+    /// Completes when the command is applied here.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn change_archive(&self, command: state::ArchiveCommand) -> Result<(), ChangeFailed> {
+        match self.propose_and_wait(Command::Archive(command)).await?.outcome {
+            Outcome::Ok => Ok(()),
+            Outcome::Unchanged(why) => Err(why.into()),
+            _ => Err(Abandoned.into()),
+        }
+    }
+
     /// Proposes an operator's command, and waits until every live node has applied it.
     pub(crate) async fn change(&self, command: Command) -> Result<(), ChangeFailed> {
         self.outcome_of(command).await.map(drop)

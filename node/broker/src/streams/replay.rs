@@ -332,9 +332,12 @@ impl Replay {
     /// Accounts for what retention has removed before the reader got it. With a filter or an ACL, it is unknown whether
     /// any of that was meant for it.
     fn skip_to(&mut self, head: u64) {
-        let (Reader { conn, filter, .. }, missed) = (&*self.reader, head.saturating_sub(self.offset));
-        if missed > 0 && self.has_begun && filter.is_none() && self.is_unrestricted() {
-            self.streams.node.drops.local(conn.client(), DropReason::SlowSubscriber, missed as usize, None);
+        let (Reader { conn, filter, .. }, node) = (&*self.reader, &self.streams.node);
+        if head > self.offset && self.has_begun && filter.is_none() && self.is_unrestricted() {
+            let missed = node.state().cluster().archive().count_used(self.scanner.feed, self.offset..head);
+            if missed > 0 {
+                node.drops.local(conn.client(), DropReason::SlowSubscriber, missed as usize, None);
+            }
         }
         self.offset = self.offset.max(head);
     }

@@ -12,6 +12,7 @@ use util::env;
 
 use super::NodeConfig;
 use super::catch_up::CatchUps;
+use super::committed::CommittedLog;
 use super::group::Group;
 use super::growth::LogGrowth;
 use super::network::StreamResets;
@@ -128,6 +129,7 @@ pub(super) struct Compactor {
     pub group: Arc<Group>,
     pub growth: Arc<LogGrowth>,
     pub catch_ups: Arc<CatchUps>,
+    pub committed: CommittedLog,
     pub resets: StreamResets,
     /// The free disk space that the log may use for lagging followers.
     pub spare_bytes: AtomicU64,
@@ -173,7 +175,10 @@ impl Compactor {
                 (triggered, turn) = (applied, None);
             }
             let (needed, is_overrun) = self.needed_by_followers(bounds.catch_up_bytes);
-            let limit = snapshot.min(needed);
+            // Beyond the bound, the archive reports the gap and takes a new base.
+            let archived =
+                self.committed.purge_limit().filter(|at| growth.bytes_after(*at) < bounds.catch_up_bytes);
+            let limit = snapshot.min(needed).min(archived.unwrap_or(LogIndex::MAX));
             let by_entries = snapshot.saturating_sub(bounds.kept_entries).min(limit);
             let upto = growth.take_purgeable(limit, bounds.kept_bytes).unwrap_or(0).max(by_entries);
             was_overrun &= is_overrun;

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use util::env;
 
 use super::catch_up::CatchUps;
+use super::committed::CommittedLog;
 use super::group::Group;
 use super::network::StreamResets;
 use super::snapshot::{Snapshots, run_blocking};
@@ -78,6 +79,7 @@ pub(super) struct Eraser {
     pub snapshots: Snapshots,
     pub resets: StreamResets,
     pub catch_ups: Arc<CatchUps>,
+    pub committed: CommittedLog,
     /// The mark of the last complete pass.
     pub erased: Mutex<ErasureMark>,
 }
@@ -148,7 +150,8 @@ impl Eraser {
             // A follower is silent while it installs a snapshot, and repeated erasures would keep it doing so.
             let is_needed =
                 self.catch_ups.positions(&followers, env::boot_ms()).iter().any(|(_, at)| *at < last)
-                    || followers.iter().any(|f| patience.waits_for(f, last));
+                    || followers.iter().any(|f| patience.waits_for(f, last))
+                    || self.committed.purge_limit().is_some_and(|limit| limit < last);
             if is_purged() || !is_needed {
                 break waited;
             }

@@ -9,6 +9,7 @@ mod change;
 #[cfg(test)]
 mod cluster_tests;
 pub mod codec;
+mod committed;
 mod compaction;
 mod completeness;
 mod copies;
@@ -55,6 +56,7 @@ mod window;
 pub mod wire;
 
 pub use change::Change;
+pub use committed::{CommittedEntry, CommittedLog};
 pub use completeness::Completeness;
 pub use discovery::Discovery;
 pub use erasure::ErasureMark;

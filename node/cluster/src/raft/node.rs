@@ -32,8 +32,8 @@ use super::proposer::{Proposer, Route};
 use super::rejoin::{self, Rejoin};
 use super::types::PeerNode;
 use super::{
-    Completeness, Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, Watchdog, scoped, tasks,
-    transfer,
+    CommittedLog, Completeness, Consensus, Leadership, Machine, RaftLog, Status, VoterTracker, Watchdog,
+    scoped, tasks, transfer,
 };
 use crate::peer::{Channels, Member};
 use crate::store::{Identity, LogStore};
@@ -64,6 +64,8 @@ pub struct NodeConfig {
     /// Bytes of log that are kept for lagging followers, although a snapshot covers them. The default grows with the
     /// state.
     pub kept_log_bytes: u64,
+    /// The whole log is retained until the first [`CommittedLog::retain_from`].
+    pub has_log_reader: bool,
     /// Most entries that are kept before the last snapshot; more for a large state.
     pub keep_log: u64,
     /// How long a stalled append stream may hold up an erasure, milliseconds. The follower then gets a snapshot.
@@ -91,6 +93,7 @@ impl Default for NodeConfig {
             snapshot_log_bytes: DEFAULT_LOG_BYTES,
             snapshot_every: 250_000,
             kept_log_bytes: DEFAULT_LOG_BYTES,
+            has_log_reader: false,
             keep_log: 250_000,
             erasure_lag_ms: 15_000,
             voters: 3,
@@ -229,7 +232,9 @@ impl Node {
             voters: voters.clone(),
             twin: watch::channel(None).0,
         });
+        let committed = CommittedLog::new(store.clone(), group.config.has_log_reader);
         let eraser = Arc::new(Eraser {
+            committed: committed.clone(),
             group: group.clone(),
             log: store.clone(),
             snapshots,
@@ -238,7 +243,8 @@ impl Node {
             erased: Mutex::default(),
         });
         let spare_bytes = AtomicU64::new(u64::MAX);
-        let compactor = Arc::new(Compactor { group: group.clone(), growth, catch_ups, resets, spare_bytes });
+        let compactor =
+            Arc::new(Compactor { group: group.clone(), growth, catch_ups, committed, resets, spare_bytes });
         let watchdog = Arc::new(Watchdog::new(group.clone(), applied.clone(), log_writes));
         // One task: several that wake up together also wake a second thread, which finds nothing to do. And heartbeats
         // must not continue while the watchdog is blocked.
@@ -296,6 +302,10 @@ impl Node {
 
     pub fn discovery(&self) -> &Discovery {
         &self.0.discovery
+    }
+
+    pub fn committed_log(&self) -> &CommittedLog {
+        &self.0.compactor.committed
     }
 
     pub fn watchdog(&self) -> &Arc<Watchdog> {

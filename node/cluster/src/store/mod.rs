@@ -97,6 +97,11 @@ impl DataDir {
         self.0.join("flows")
     }
 
+    /// The messages that were replayed from an archive, until a cluster is founded with them.
+    pub fn standby(&self) -> PathBuf {
+        self.0.join("standby")
+    }
+
     pub fn traces(&self) -> PathBuf {
         self.0.join("traces")
     }

@@ -38,6 +38,9 @@ impl NodeHandler<'_> {
 
     fn node_up(&mut self, pack: &Pack) -> Option<EpochId> {
         let Some(Command::NodeUp { info }) = pack.commands.first() else { return None };
+        if self.cluster.archive.is_retired {
+            return None;
+        }
         let node = pack.origin;
         let used = self.cluster.feature_level;
         if info.feature_level < used {
@@ -56,6 +59,12 @@ impl NodeHandler<'_> {
     pub(crate) fn node_down(&mut self, node: NodeId, epoch: Option<Epoch>) {
         if let Some(epoch) = self.cluster.end_epoch(node, epoch) {
             self.effects.push(Effect::NodeDown { node, epoch });
+        }
+    }
+
+    pub(crate) fn end_all_epochs(&mut self) {
+        for status in self.cluster.nodes() {
+            self.node_down(status.node, None);
         }
     }
 

@@ -86,6 +86,25 @@ impl Holes {
         self.runs(positions).next().unwrap_or(end..end)
     }
 
+    /// The record that is as far into the unerased ones as `position` is into `all`, which ends after every hole.
+    pub(crate) fn proportional(&self, all: Range<u64>, position: u64) -> Option<u64> {
+        if self.tombstones.is_empty() {
+            return self.first_run(position..all.end).next();
+        }
+        let count_from = |from: u64| {
+            let first = self.first_run(from..all.end).start;
+            (all.end - first).saturating_sub(self.tombstones.erased_from(first).messages)
+        };
+        let share = all.end.saturating_sub(position) as f64 / (all.end - all.start) as f64;
+        let wanted = (share * count_from(all.start) as f64).ceil() as u64;
+        let Range { mut start, mut end } = all;
+        while start < end {
+            let middle = start.midpoint(end);
+            if count_from(middle) > wanted { start = middle + 1 } else { end = middle }
+        }
+        self.first_run(start..all.end).next()
+    }
+
     /// Whether `positions` would extend a hole, or be one of at most `max`.
     pub(crate) fn has_room_for(&self, positions: &Range<u64>, max: usize) -> bool {
         self.gaps.as_ref().map_or(0, |gaps| gaps.len()) < max
@@ -174,6 +193,14 @@ mod tests {
 
     fn gap(positions: Range<u64>) -> Gap {
         Gap { feed: 1, positions, start_bytes: None, end_bytes: None }
+    }
+
+    #[test]
+    fn samples_reach_every_record_around_a_huge_tombstone() {
+        let (mut holes, at, far) = (Holes::default(), |messages| Size { messages, bytes: 0 }, 1 << 50);
+        holes.erase(&[Tombstone { start: at(2), end: at(far - 2) }]);
+        let samples = [1, 3, 5, 7].map(|eighths| holes.proportional(0..far, far / 8 * eighths));
+        assert_eq!(samples, [0, 1, far - 2, far - 1].map(Some));
     }
 
     #[test]

@@ -270,6 +270,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// The cluster can be archived, and messages can be [copied back](crate::Command::Append).
+    #[inline]
+    pub fn can_archive(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Cluster control: nodes and their epochs, the clock, the feature level, and the operators' settings.
 
+pub(crate) mod archive;
 pub(crate) mod calendar;
 pub(crate) mod clock;
 pub(crate) mod credentials;
@@ -38,6 +39,7 @@ pub struct Cluster {
     pub(crate) nodes: Nodes,
     pub(crate) clock: Clock,
     pub(crate) calendar: Calendar,
+    pub(crate) archive: crate::ArchiveState,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.

@@ -29,6 +29,18 @@ pub(super) fn samples_since_0_3() -> Samples {
     let flow = |action| FlowCommand::new("f".into(), 1, action);
     let (route, advance) =
         (FlowAction::Route { filters: Vec::new() }, FlowAction::Advance { feed: 2, to: size(3) });
+    let report = crate::ArchiveReport {
+        reported_ms: 1,
+        index: 2,
+        periods: vec![3..=4],
+        behind_since_ms: Some(5),
+        bytes: 6,
+        verified_ms: 7,
+        verified_segment: 8,
+        reset_ms: 9,
+        error: Some("e".into()),
+        gap: Some((10, "g".into())),
+    };
     vec![
         ("FlowWithWindow", Command::Flow(FlowCommand { dedup_window_ms: Some(4), ..flow(route) })),
         ("FlowDrop", Command::Flow(FlowCommand { drops: true, ..flow(advance) })),
@@ -44,6 +56,10 @@ pub(super) fn samples_since_0_3() -> Samples {
                 expiry_s: Some(9),
             },
         ),
+        ("ArchiveReport", Command::Archive(crate::ArchiveCommand::Report(Box::new(report)))),
+        ("ArchiveReset", Command::Archive(crate::ArchiveCommand::Reset { at_ms: 5 })),
+        ("ArchiveRetire", Command::Archive(crate::ArchiveCommand::Retire)),
+        ("Append", Command::Append { sink: crate::Sink::Queue("q".into()), messages: vec![message()] }),
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),

@@ -154,6 +154,8 @@ commands! {
     [53] since V0_3: Authorized { credential, command as nested };
     [54] since V0_3: Spill { clients };
     [55] since V0_3: Disconnecting { client, incarnation, discards_will, expiry_s };
+    [56] since V0_3: Archive(command);
+    [57] since V0_3: Append { sink, messages };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.
@@ -187,6 +189,7 @@ fields! {
         16 => calendar since V0_3,
         17 => downtime_ms since V0_3,
         18 => retired_tenants since V0_3,
+        19 => archive since V0_3,
     }
     GroupCursor {}
     History {}

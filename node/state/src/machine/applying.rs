@@ -101,6 +101,9 @@ impl<'a> Applying<'a> {
         if !state.routing.work_queues.is_empty() && state.cluster.issues_fencing_tokens() {
             state.issue_fencing_tokens(&mut effects[self.first_effect..]);
         }
+        if state.cluster.archive.is_retired {
+            NodeHandler { cluster: &mut state.cluster, effects }.end_all_epochs();
+        }
         if cfg!(debug_assertions) {
             state.check_invariants();
         }

@@ -79,6 +79,7 @@ impl State {
             publish_rates: _,
             clock: _,
             calendar: _,
+            archive: _,
             feature_level: _,
         } = cluster;
         let of_clients = [

@@ -313,6 +313,8 @@ impl State {
                 return WorkHandler { cluster, routing, feeds: &mut self.queues.feeds, cx }.apply(command);
             }
             Command::Flow(command) => return self.flow_handler(cx).apply(command),
+            Command::Archive(command) => cluster.archive.apply(command, cx.index),
+            Command::Append { sink, messages } => return self.publish_handler(cx).append(sink, messages),
             Command::Births(batch) => return self.birth_handler(cx).record(batch),
 
             Command::Delayed(change) => {

@@ -6,7 +6,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::wall_clocks::WallClocks;
 use crate::context::Context;
 use crate::limits::{NodeLimits, QueueLimits};
-use crate::{Effect, NodeId, Record, State};
+use crate::{ArchiveState, Effect, Record, State};
 
 /// No limits: wills that are queued during a restore must not push out other messages.
 const UNBOUNDED: NodeLimits = NodeLimits {
@@ -37,10 +37,7 @@ impl State {
         self.queues.feeds.fencing_tokens.skip(away_ms);
         self.cluster.skip_downtime(away_ms);
         self.queues.set_clock(&self.cluster);
-        let nodes: Vec<NodeId> = self.cluster.nodes.statuses().map(|status| status.node).collect();
-        for node in nodes {
-            self.node_handler(&mut cx).node_down(node, None);
-        }
+        self.node_handler(&mut cx).end_all_epochs();
         self.routing.work_queues.tick(&self.cluster, usize::MAX, &mut cx.effects);
         let routes: Vec<Arc<str>> =
             self.routing.routes.table().sorted().map(|(filter, _)| filter.clone()).collect();
@@ -65,8 +62,36 @@ impl State {
         self.cluster.nodes = Nodes::default();
         self.cluster.state_budgets.clear();
         self.cluster.rebalance = None;
+        let skipped_offsets = self.cluster.archive.skipped_offsets.clone();
+        self.cluster.archive = ArchiveState { skipped_offsets, ..ArchiveState::default() };
         self.cluster.calendar.forget_clocks();
         self.cluster.clock.wall_clocks = WallClocks::default();
         records
+    }
+
+    /// Continues every stream at the date in microseconds, beyond any offset that the original cluster or an earlier
+    /// restore has issued. That stays below 2^53, where JavaScript's numbers are exact.
+    pub fn skip_stream_offsets(&mut self, date_ms: u64) {
+        let (next, before) =
+            (date_ms.saturating_mul(1_000), std::mem::take(&mut self.cluster.archive.skipped_offsets));
+        let skipped = std::sync::Arc::make_mut(&mut self.cluster.archive.skipped_offsets);
+        for (name, stream) in self.routing.streams.clone().iter() {
+            let ranges =
+                skipped.entry(stream.feed).or_insert(before.get(&stream.feed).cloned().unwrap_or_default());
+            ranges.push(stream.offsets().end..next);
+            self.routing.streams.update(name, |stream| stream.skip_to(next));
+        }
+    }
+
+    /// Replaces the definition of every flow of a restored state.
+    pub fn rewrite_flows(&mut self, rewrite: impl Fn(&str) -> String) {
+        for (name, flow) in self.cluster.settings.flows(None, usize::MAX) {
+            self.cluster.settings.flows.put(name, crate::Flow { text: rewrite(&flow.text).into(), ..flow });
+        }
+    }
+
+    /// See [`ArchiveState::owner`].
+    pub fn set_archive_owner(&mut self, owner: String) {
+        self.cluster.archive.owner = Some(owner);
     }
 }

@@ -103,6 +103,7 @@ impl State {
             nodes: _,
             clock: _,
             calendar: _,
+            archive: _,
             feature_level: _,
             chunks: _,
             state_budgets: _,

@@ -11,7 +11,7 @@ use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, flow_of_queue};
 
 /// Takes every message that matches one of its filters, at any QoS and without a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Sink {
+pub enum Sink {
     Stream(Arc<str>),
     Queue(Arc<str>),
 }
@@ -78,11 +78,14 @@ impl Routing {
     }
 
     pub(crate) fn is_closed(&self, sink: &Sink, cluster: &Cluster) -> bool {
-        let feed = match sink {
+        self.feed_of(sink).is_some_and(|feed| cluster.is_feed_closed(feed))
+    }
+
+    pub(crate) fn feed_of(&self, sink: &Sink) -> Option<crate::FeedId> {
+        match sink {
             Sink::Stream(name) => self.streams.get(name).map(|stream| stream.feed),
             Sink::Queue(name) => self.work_queues.get(name).map(|queue| queue.feed),
-        };
-        feed.is_some_and(|feed| cluster.is_feed_closed(feed))
+        }
     }
 }
 

@@ -148,6 +148,7 @@ impl Loader {
             calendar,
             downtime_ms,
             retired_tenants,
+            archive,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -165,6 +166,7 @@ impl Loader {
         cluster.publish_rates = publish_rates;
         cluster.births.revision = births_revision;
         cluster.settings.tenants.retired = retired_tenants;
+        cluster.archive = archive;
         cluster.settings.flows.restore_revision(flows_revision);
         for (epoch_id, pressure) in pressures {
             cluster.set_pressure(epoch_id, pressure);

@@ -122,6 +122,16 @@ impl Stream {
         Ok(self.adopt(erased))
     }
 
+    /// Leaves the offsets before `next` unused. Readers pass them like erased ones.
+    pub(crate) fn skip_to(&mut self, next: u64) {
+        if next > self.tail.messages {
+            let mut skipped = Self { tail: Size { messages: next, ..self.tail }, ..self.clone() };
+            skipped.holes.erase(&[Tombstone { start: self.tail, end: skipped.tail }]);
+            skipped.move_head(self.head);
+            self.adopt(skipped);
+        }
+    }
+
     pub(crate) fn purge(&mut self) -> u64 {
         let mut erased = Self { head: self.tail, holes: Holes::default(), ..self.clone() };
         erased.erasures.pending = Tombstones::default();

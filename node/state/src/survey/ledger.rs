@@ -317,9 +317,10 @@ impl Ledger {
                 break;
             }
             // A failed read would make the store suspect damage.
-            let rest = position..extent.positions.end;
-            let live =
-                self.holes.get(&extent.feed).map_or(Some(position), |holes| holes.first_run(rest).next());
+            let live = self
+                .holes
+                .get(&extent.feed)
+                .map_or(Some(position), |holes| holes.proportional(extent.positions.clone(), position));
             let Some(position) = live else { continue };
             let records = source.read(extent.feed, position..position + 1, 0).unwrap_or_default();
             let Some(record) = records.first() else { continue };

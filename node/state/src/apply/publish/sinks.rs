@@ -1,12 +1,15 @@
 //! Appends an admitted message to streams and work queues.
 
+use std::sync::Arc;
+
 use mqtt::{Message, QoS};
 
 use super::destinations::MatchedSinks;
 use super::{PublishHandler, Source};
+use crate::backlog::feeds::Feeds;
 use crate::routing::Routing;
 use crate::routing::sinks::Sink;
-use crate::{Cluster, DropReason, Dropped, Effect, QuotaKey, Resource, Size};
+use crate::{Cluster, DropReason, Dropped, Effect, Outcome, QuotaKey, Resource, Size, Unchanged};
 
 impl PublishHandler<'_> {
     /// Returns how many sinks have taken the message, now or as an earlier duplicate.
@@ -53,16 +56,49 @@ impl PublishHandler<'_> {
             if let Some(key) = key {
                 routing.dedup.record(sink, key, cluster);
             }
-            match sink {
-                Sink::Stream(name) => routing.streams.append(name, size_bytes, &mut queues.feeds),
-                Sink::Queue(name) => {
-                    let Some(queue) = routing.work_queues.get_mut(name) else { continue };
-                    queue.append(name, message, &mut queues.feeds);
-                    queue.assign(name, cluster, &mut cx.effects);
-                }
-            }
+            push(sink, message, routing, &mut queues.feeds, cluster, &mut cx.effects);
         }
         taken
+    }
+
+    /// `Command::Append`. Counts the messages before the first that has no room.
+    pub(crate) fn append(&mut self, sink: &Sink, messages: &[Arc<Message>]) -> Outcome {
+        let Self { cluster, routing, queues, cx, .. } = self;
+        if routing.feed_of(sink).is_none() {
+            return Outcome::Unchanged(Unchanged::NotFound);
+        }
+        let (mut room, mut taken) = (SinkRoom::default(), 0);
+        for message in messages {
+            let size_bytes = message.size_bytes();
+            if routing.is_full(sink, size_bytes, cluster)
+                || !room.try_take(sink, size_bytes, routing, cluster, &mut cx.effects)
+            {
+                break;
+            }
+            push(sink, message, routing, &mut queues.feeds, cluster, &mut cx.effects);
+            queues.feeds.commit(message, cluster, &mut cx.effects);
+            taken += 1;
+        }
+        Outcome::Counted(taken)
+    }
+}
+
+#[inline]
+fn push(
+    sink: &Sink,
+    message: &Message,
+    routing: &mut Routing,
+    feeds: &mut Feeds,
+    cluster: &Cluster,
+    effects: &mut Vec<Effect>,
+) {
+    match sink {
+        Sink::Stream(name) => routing.streams.append(name, message.size_bytes(), feeds),
+        Sink::Queue(name) => {
+            let Some(queue) = routing.work_queues.get_mut(name) else { return };
+            queue.append(name, message, feeds);
+            queue.assign(name, cluster, effects);
+        }
     }
 }
 

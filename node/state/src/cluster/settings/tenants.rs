@@ -212,6 +212,10 @@ impl Settings {
         self.tenants.user_quotas.get(user)
     }
 
+    pub fn all_user_quotas(&self) -> impl Iterator<Item = (&Arc<str>, &Quotas)> {
+        self.tenants.user_quotas.sorted()
+    }
+
     /// A user's own quotas, and its tenant's defaults for the others.
     pub fn effective_quotas(&self, user: &str) -> Quotas {
         self.tenants.effective_quotas(user)

@@ -170,6 +170,7 @@ impl Parts {
             queued_bytes_version: self.queued_bytes.version,
             publish_rates: cluster.publish_rates.clone(),
             births_revision: cluster.births.revision,
+            archive: cluster.archive.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),
             fencing_tokens: feeds.fencing_tokens,
             calendar: cluster.calendar.clone(),

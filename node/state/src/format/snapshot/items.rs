@@ -213,6 +213,8 @@ pub(crate) struct Globals {
     pub downtime_ms: u64,
     #[serde(skip)]
     pub retired_tenants: Arc<BTreeMap<u64, u64>>,
+    #[serde(skip)]
+    pub archive: crate::ArchiveState,
 }
 
 #[derive(Serialize, Deserialize)]
