@@ -18,6 +18,7 @@ mod pgbouncer;
 mod ports;
 mod postgres;
 mod redis;
+mod s3;
 mod server;
 mod skip;
 pub mod wait;
@@ -42,6 +43,7 @@ pub use pgbouncer::PgBouncer;
 pub use ports::{PortBlock, Ports};
 pub use postgres::Postgres;
 pub use redis::Redis;
+pub use s3::S3;
 pub use server::{Sandbox, Server, listens, pause, signal};
 pub use skip::{HostFeature, skip};
 

@@ -243,6 +243,27 @@ fn settings(folder: &Path, operator: &mut Operator) {
     operator.run("backup ls", &folder.display().to_string(), "");
 }
 
+/// Tries the commands for archives, on nodes of their own: a handover ends a cluster.
+fn archives(folder: &Path, operator: &mut Operator) {
+    let config = format!("{PATIENT}[archive]\nurl = 'file://{}/archive'\n", folder.display());
+    let (old, standbys) =
+        (Cluster::start_with(1, &config), Cluster::spawned(2, &format!("{config}standby = true")));
+    let (api, backup) =
+        (std::mem::replace(&mut operator.api, old.api(1)), folder.join("copied").display().to_string());
+    crate::archive::run(old.api(1), "stream add s t");
+    crate::archive::run(old.api(1), &format!("backup {backup}"));
+    operator.run("backup copy", &format!("{backup} --stream s"), "");
+    operator.run("archive status", "--wait", "");
+    operator.run("archive status", "", "");
+    operator.run("archive reset", "--yes", "");
+    operator.run("archive handover", "--yes", "");
+    for (i, verb) in [(1, "archive restore"), (2, "archive promote")] {
+        operator.api = standbys.api(i);
+        operator.run(verb, "", "");
+    }
+    operator.api = api;
+}
+
 /// Tries the commands for flows.
 fn flows(folder: &Path, operator: &mut Operator) {
     operator.run("flow add", r#"hot SELECT*FROM"hall/+" --to topic:copy"#, "");
@@ -400,6 +421,7 @@ fn every_command(form_: Form) {
     streams_and_queues(&cluster, &mut operator);
     clients(&cluster, &mut operator);
     alone(&folder, &mut operator);
+    archives(&folder, &mut operator);
     leave(&mut cluster, &mut operator);
 
     let printed = operator.run("apikey add", "root --role admin", "");

@@ -129,6 +129,12 @@ const CASES: &[Case] = &[
         route: Some(("forgetNode", "POST cluster/forget", r#"{"node": "n1"}"#, ADMIN)) },
     Case { target: Node, command: Some(("node decommission", "n1", "Permanently remove n1")),
         route: Some(("decommissionNode", "POST nodes/n1/decommission", "{}", ADMIN)) },
+    Case { target: Node, command: Some(("archive handover", "", "stops serving for good")),
+        route: Some(("handOver", "POST archive/handover", "{}", ADMIN)) },
+    Case { target: Node, command: Some(("archive reset", "", "No earlier moment")),
+        route: Some(("resetArchive", "POST archive/reset", "{}", ADMIN)) },
+    Case { target: Node, command: Some(("archive promote", "", "not restored is lost")),
+        route: Some(("restoreArchive", "POST archive/restore", "{}", ADMIN)) },
     // These two replace a node's data, and refuse a node that has any.
     Case { target: Node, command: None, route: Some(("restoreCluster", "POST cluster/restore", "{}", ADMIN)) },
     Case { target: Node, command: None, route: Some(("joinCluster", "POST cluster/join", "{}", ADMIN)) },
@@ -147,6 +153,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
     "mqtt sub", "failover test", "config check", "config example", "config schema", "config running", "config reload",
     "completions", "man", "cluster rebalance", "tenants add", "tenants set", "users quotas", "schema add", "schema rm",
+    "archive status", "archive restore", "backup copy",
 ];
 
 /// Routes that discard no stored messages, besides every GET.
@@ -157,7 +164,7 @@ const HARMLESS_ROUTES: &[&str] = &[
     "redriveDeadLetter", "pauseFlow", "resumeFlow", "testFlow", "startTrace", "stopTrace", "removeTrace", "setUser",
     "addUsers", "removeUser", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
     "startRebalance", "stopRebalance", "addTenant", "setTenant", "setUserQuotas", "setSchema", "removeSchema",
-    "getSsoTokens",
+    "getSsoTokens", "copyFromBackup",
 ];
 
 /// A node with a key for each role.

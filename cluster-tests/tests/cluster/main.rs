@@ -8,6 +8,8 @@ mod addresses;
 mod alarms;
 mod alone;
 mod api_access;
+mod archive;
+mod archive_region;
 mod authentication;
 mod backlog;
 mod backlog_copies;

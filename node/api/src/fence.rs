@@ -27,6 +27,7 @@ const WITHOUT_LEASE: &[&str] = &[
     "watchCluster",
     "getHistory",
     "getCa",
+    "getArchive",
     "listNodes",
     "getNode",
     "listListeners",
@@ -52,6 +53,8 @@ const WITHOUT_LEASE: &[&str] = &[
     "undrainNode",
     "initCluster",
     "restoreCluster",
+    "restoreArchive",
+    "handOver",
     "addJoinToken",
     "joinCluster",
     "leaveCluster",
@@ -85,6 +88,9 @@ impl Consistency {
         let local = &member.broker.node;
         let is_privileged = route.role.is_some_and(|role| role != Role::Viewer);
         if needs_lease(route) || (is_privileged && has_api_key) {
+            if member.is_retired() {
+                return Err(ApiError::new(ErrorKind::Unavailable, server::archive::RETIRED));
+            }
             return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
         }
         // Scrapes and probes must not wait for the log.

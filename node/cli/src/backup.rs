@@ -1,5 +1,6 @@
 //! `rookery backup`, and reading the backup for `rookery cluster init --restore`.
 
+pub(super) mod copy;
 mod generations;
 pub(super) mod listing;
 
@@ -37,6 +38,7 @@ pub(super) struct Saved {
 pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
     match (args.command, args.file) {
         (Some(BackupCommand::Check { file }), _) => out::show(format, &check(&file)?, describe),
+        (Some(BackupCommand::Copy(args)), _) => copy::run(*args, format).await,
         (Some(BackupCommand::Ls { dir }), _) => {
             out::show(format, &listing::list(&dir)?, |all| listing::table(all))
         }

@@ -4,6 +4,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
 mod apikey;
+mod archive;
 mod args;
 mod backup;
 mod ban;
@@ -108,6 +109,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Mqtt(command @ MqttCommand::Bench(_)) => {
             tokio::runtime::Runtime::new()?.block_on(mqtt::run(command, format))
         }
+        Command::Archive(command) => block_on(archive::run(command, format)),
         Command::Backup(args) => block_on(backup::run(args, format)),
         Command::Mqtt(command) => block_on(mqtt::run(command, format)),
         Command::Failover(command) => block_on(failover::run(command, format)),

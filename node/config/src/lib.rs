@@ -33,8 +33,9 @@ pub use memory_budget::MemoryBudget;
 pub use origin::{Effective, EffectiveKey, Sources};
 pub use sections::log_level;
 pub use sections::{
-    ApiConfig, AuthConfig, ClientsConfig, ClusterConfig, DrainConfig, FlowsConfig, LimitsConfig, LogConfig,
-    MqttConfig, NodeConfig, SharedConfig, TcpConfig, TelemetryConfig, TlsConfig, WsConfig,
+    ApiConfig, ArchiveConfig, ArchiveUrl, AuthConfig, ClientsConfig, ClusterConfig, DrainConfig, FlowsConfig,
+    LimitsConfig, LogConfig, MqttConfig, NodeConfig, SharedConfig, TcpConfig, TelemetryConfig, TlsConfig,
+    WsConfig,
 };
 pub use token::load_token;
 pub use value::{AuthMethod, DevicesPerUser, LogFormat, OnConflict};
@@ -69,6 +70,7 @@ pub struct Config {
     pub mqtt: MqttConfig,
     pub shared: SharedConfig,
     pub flows: FlowsConfig,
+    pub archive: ArchiveConfig,
     pub limits: LimitsConfig,
     pub log: LogConfig,
     /// `alarms.webhook.*`
@@ -94,6 +96,7 @@ sections! {
     "mqtt" = mqtt,
     "shared" = shared,
     "flows" = flows,
+    "archive" = archive,
     "limits" = limits,
     "log" = log,
     "alarms.webhook" = alarms_webhook,
@@ -181,6 +184,11 @@ impl Config {
             .take(63)
             .collect();
         if name.is_empty() { "rookery".to_owned() } else { name }
+    }
+
+    /// Whether a node that is in no cluster must not form an empty one with its seeds.
+    pub fn waits_for_restore(&self) -> bool {
+        self.cluster.wait_for_restore || self.archive.standby
     }
 
     /// The Unix socket on which the administrator reaches this node.

@@ -4,6 +4,7 @@
 //! every byte. The header is JSON; later versions may add fields.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use backlog::{Export, MessageStore, read_record};
@@ -28,6 +29,16 @@ pub struct Header {
 }
 
 impl Header {
+    /// For a backup of this state, made now.
+    pub fn new(member: &crate::Member, state: &Frozen) -> Self {
+        Self {
+            cluster: member.channels.identity().cluster.to_string(),
+            made_at_ms: env::wall_ms(),
+            version: util::version::release(&member.info().version).to_owned(),
+            feature_level: state.feature_level(),
+        }
+    }
+
     /// Whether `cluster` made this backup, or is related to the one that did by restores and recoveries.
     pub fn shares_lineage(&self, cluster: &str) -> bool {
         match (self.cluster.parse::<ClusterId>(), cluster.parse()) {
@@ -43,14 +54,17 @@ impl Header {
 /// Writing to `to` fails, or a stored message cannot be read.
 pub fn write(
     header: &Header,
-    state: &Frozen,
+    state: impl Deref<Target = Frozen>,
     messages: &Arc<MessageStore>,
     to: &mut dyn Write,
 ) -> io::Result<()> {
     let header = serde_json::to_vec(header)?;
     let mut writer = SnapshotWriter::new(StateFile::Backup, to, &header)?;
     state.write(&mut writer)?;
-    for batch in Export::complete(messages.clone(), state.needed()) {
+    let needed = state.needed();
+    // The records may take hours, and a view keeps the old version of everything that changes.
+    drop(state);
+    for batch in Export::complete(messages.clone(), needed) {
         writer.write_all(&batch?)?;
     }
     writer.finish().map(drop)
@@ -98,19 +112,29 @@ impl<R: Read> Backup<R> {
         Ok(contents)
     }
 
-    /// Reads the state for a new cluster. Its stored messages go to `messages`, durably. Blocks.
+    /// Reads the state as it was. Its stored messages go to `messages`. Blocks.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn restore(mut self, messages: &MessageStore) -> io::Result<State> {
-        let mut state = State::read(&mut self.state, Arc::default())?;
+    pub fn load(mut self, messages: &MessageStore) -> io::Result<State> {
+        let state = State::read(&mut self.state, Arc::default())?;
         while let Some(record) = read_record(&mut self.state)? {
             messages.append(Arc::new(record));
             messages.flush_full()?;
         }
         self.state.verify()?;
+        Ok(state)
+    }
+
+    /// As [`Self::load`], but for a new cluster, and durably.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn restore(self, messages: &MessageStore) -> io::Result<State> {
+        let made_at_ms = self.header.made_at_ms;
+        let mut state = self.load(messages)?;
         // If this node's clock is behind the backup's, no time has passed.
-        let wills = state.prepare_for_new_cluster(env::wall_ms().saturating_sub(self.header.made_at_ms));
+        let wills = state.prepare_for_new_cluster(env::wall_ms().saturating_sub(made_at_ms));
         wills.into_iter().for_each(|record| messages.append(record));
         messages.flush()?;
         Ok(state)

@@ -5,6 +5,7 @@
 
 mod access;
 mod allocator;
+pub mod archive;
 pub mod backup;
 mod capacity;
 mod client_id_conflicts;
@@ -64,7 +65,7 @@ pub use process::{ApiListener, Process, REMOVED};
 pub use reach::{Heard, Reach};
 pub use recover::Survivor;
 pub use reload::{ReloadError, reload};
-pub use restore::BackupStream;
+pub use restore::{BackupStream, RestoreSource};
 pub use survey::{Lag, Laggard, Surveys};
 
 /// The path as text, for messages.

@@ -266,6 +266,9 @@ impl Member {
 
     /// Takes an epoch from `draw` and proposes its start.
     async fn propose_epoch(&self, draw: fn(&Identity) -> std::io::Result<Epoch>) {
+        if self.is_retired() {
+            return;
+        }
         // Lock before drawing the epoch: two starts must not get the same one, nor be proposed in the wrong order.
         let _one_at_a_time = self.epoch_lock.lock().await;
         let _pending = self.raft.watchdog().time_epoch_write();
@@ -286,6 +289,11 @@ impl Member {
                 _ = stop.wait_for(|stop| *stop) => return,
             }
         }
+    }
+
+    /// See [`state::ArchiveState::is_retired`].
+    pub fn is_retired(&self) -> bool {
+        self.broker.state().cluster().archive().is_retired
     }
 
     pub fn id(&self) -> NodeId {

@@ -69,6 +69,7 @@ pub(super) struct Shared {
     pub dir: DataDir,
     pub info: NodeInfo,
     pub loops: usize,
+    pub archive: Option<archive::Archive>,
     /// The certificates of the listeners and of the API.
     pub acceptors: Vec<Arc<Acceptor>>,
     pub ticket_keys: Arc<TicketKeys>,
@@ -92,6 +93,7 @@ impl Process {
         loops: usize,
     ) -> Result<(Self, ApiListener), StartError> {
         let config = configuration.now();
+        let archive = crate::archive::open(&config.archive).await?;
         let ticket_keys = Arc::default();
         let Listeners { mqtt, api, peer } = bind(&config, loops, &ticket_keys).await?;
         let dir = DataDir::new(&config.node.data_dir);
@@ -109,6 +111,7 @@ impl Process {
             dir,
             info,
             loops,
+            archive,
             acceptors,
             ticket_keys,
             handles_sighup,

@@ -14,6 +14,7 @@ use futures::stream::{BoxStream, StreamExt as _};
 use tokio::io::AsyncWriteExt as _;
 use util::env;
 
+use crate::archive::{Error, Restore};
 use crate::backup::Backup;
 use crate::disk::is_well_above;
 
@@ -24,6 +25,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The content of a backup file. If it ends with an error, the backup is incomplete.
 pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 
+/// What a new cluster starts with.
+pub enum RestoreSource {
+    Backup(BackupStream),
+    Archive(Restore),
+}
+
 /// Writes the first state of the cluster that `founder` forms to `dir`: that of the `backup`, or none. Removes the
 /// remains of an earlier attempt. Returns the cluster that made the backup.
 ///
@@ -33,42 +40,63 @@ pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 pub async fn begin_with(
     dir: &DataDir,
     founder: Member,
-    backup: Option<BackupStream>,
+    backup: Option<RestoreSource>,
     budget_bytes: u64,
 ) -> io::Result<Option<ClusterId>> {
-    let received = match backup {
-        Some(upload) => Some(receive(dir, upload).await?),
-        None => None,
+    let (cleared, messages, snapshots) = (dir.clone(), dir.messages(), dir.snapshots());
+    env::blocking(move || clear(&cleared)).await?;
+    let (state, ancestor) = match backup {
+        None => return Ok(None),
+        Some(RestoreSource::Archive(restore)) => {
+            restore.run(messages, budget_bytes).await.map_err(|error| match error {
+                Error::Local(error) => error,
+                error => io::Error::new(io::ErrorKind::InvalidData, error),
+            })?
+        }
+        Some(RestoreSource::Backup(upload)) => {
+            let file = receive(dir, upload).await?;
+            env::blocking(move || {
+                let messages = MessageStore::open(&messages)?;
+                let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
+                let ancestor = backup.header().cluster.parse().ok();
+                let state = backup.restore(&messages)?;
+                check_budget(&messages, budget_bytes).map(|()| (state, ancestor))
+            })
+            .await?
+        }
     };
-    let dir = dir.clone();
     env::blocking(move || {
-        SnapshotFolder::open(&dir.snapshots()).map_err(io::Error::other)?.clear()?;
-        if dir.messages().exists() {
-            std::fs::remove_dir_all(dir.messages())?;
-        }
-        // The budget of the old store must not cut the restored one.
-        if dir.messages_budget().exists() {
-            std::fs::remove_file(dir.messages_budget())?;
-        }
-        let Some(file) = received else { return Ok(None) };
-        let messages = MessageStore::open(&dir.messages())?;
-        let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
-        let ancestor = backup.header().cluster.parse().ok();
-        let state = backup.restore(&messages)?;
-        if budget_bytes > 0 && is_well_above(messages.disk_bytes(), budget_bytes) {
-            let what = format!(
-                "it has {} MiB of stored messages, and limits.max_backlog_bytes would drop all but {} MiB: raise that \
-                 limit, and restart this node",
-                messages.disk_bytes().div_ceil(1 << 20),
-                budget_bytes >> 20
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        }
-        let snapshots = Snapshots::in_folder(&dir.snapshots()).map_err(io::Error::other)?;
-        snapshots.write_founding(&founder, &state.freeze())?;
+        Snapshots::in_folder(&snapshots)
+            .map_err(io::Error::other)?
+            .write_founding(&founder, &state.freeze())?;
         Ok(ancestor)
     })
     .await
+}
+
+fn clear(dir: &DataDir) -> io::Result<()> {
+    SnapshotFolder::open(&dir.snapshots()).map_err(io::Error::other)?.clear()?;
+    if dir.messages().exists() {
+        std::fs::remove_dir_all(dir.messages())?;
+    }
+    // The budget of the old store must not cut the restored one.
+    if dir.messages_budget().exists() {
+        std::fs::remove_file(dir.messages_budget())?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_budget(messages: &MessageStore, budget_bytes: u64) -> io::Result<()> {
+    if budget_bytes > 0 && is_well_above(messages.disk_bytes(), budget_bytes) {
+        let what = format!(
+            "it has {} MiB of stored messages, and limits.max_backlog_bytes would drop all but {} MiB: raise that \
+             limit, and restart this node",
+            messages.disk_bytes().div_ceil(1 << 20),
+            budget_bytes >> 20
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+    }
+    Ok(())
 }
 
 /// An unlinked file, which disappears when it is closed.

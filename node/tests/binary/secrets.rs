@@ -147,6 +147,17 @@ fn no_key_of_the_configuration_shows_a_secret() {
             Some(("alarms.webhook", "ca_file")) => {
                 environment.push(good("alarms.webhook.url", "https://127.0.0.1:1/"));
             }
+            Some(("archive", name)) => {
+                environment.extend([
+                    good("archive.url", "s3://bucket"),
+                    good("archive.endpoint", "https://127.0.0.1:1"),
+                    good("archive.access_key_id", "id"),
+                ]);
+                if name != "secret_access_key_file" {
+                    let path = write(dir.path(), "s3", b"key").display().to_string();
+                    environment.push(good("archive.secret_access_key_file", &path));
+                }
+            }
             Some(("auth.jwt", "ca_file")) => {
                 environment.push(good("auth.jwt.jwks_url", "https://127.0.0.1:1/"))
             }

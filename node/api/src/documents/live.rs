@@ -15,6 +15,9 @@ pub struct Live {
     pub nodes: Vec<LiveNode>,
     /// Active alarms, critical ones first.
     pub alarms: Vec<Alarm>,
+    /// Only with `archive.url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<super::archive::ArchiveStatus>,
 }
 
 /// Cluster-wide counts.

@@ -1,5 +1,6 @@
 //! Request and response types, shared by the HTTP API and the command line.
 
+pub mod archive;
 pub mod clients;
 mod cluster;
 pub mod configuration;

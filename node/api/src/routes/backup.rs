@@ -13,8 +13,8 @@ use broker::{Broker, Inspection, UNREADABLE_REMEDY, audit, list_consumers};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde_json::json;
-use server::Node;
 use server::backup::{self, Header};
+use server::{Node, RestoreSource};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -66,18 +66,13 @@ pub async fn make(
     {
         return audit::noted(&caller.name, "backup", &json!({ "bytes": 0 }), Err(error));
     }
-    let header = Header {
-        cluster: node.cluster_id().map(|id| id.to_string()).unwrap_or_default(),
-        made_at_ms: env::wall_ms(),
-        version: util::version::release(&node.info().version).to_owned(),
-        feature_level: state.feature_level(),
-    };
+    let header = Header::new(&member, &state);
     let (sender, pieces) = mpsc::channel(PIECES);
     let mut outgoing =
         Outgoing { to: sender, broker: member.broker.clone(), runtime: Handle::current(), bytes: 0 };
     env::spawn(env::blocking(move || {
         let mut to = BufWriter::with_capacity(PIECE_BYTES, &mut outgoing);
-        let written = backup::write(&header, &state, pin.store(), &mut to).and_then(|()| to.flush());
+        let written = backup::write(&header, state, pin.store(), &mut to).and_then(|()| to.flush());
         // Dropping the writer would flush it, even after a failure.
         drop(to.into_parts());
         audit::operator(
@@ -87,7 +82,7 @@ pub async fn make(
             written.as_ref().copied().map_err(|e| e as _),
         );
         // Before the caller learns of a failure, since it then repeats the request to get the reason.
-        drop((turn, state));
+        drop(turn);
         if let Err(error) = written {
             // Abort the response, so that the caller sees that the backup is incomplete.
             let _ = outgoing.runtime.block_on(outgoing.to.send(Err(error)));
@@ -126,7 +121,7 @@ pub async fn restore(
         Some((piece.map_err(io::Error::other), body))
     });
     run_to_completion(async move {
-        let formed = form(&node, Some(backup.boxed())).await;
+        let formed = form(&node, Some(RestoreSource::Backup(backup.boxed()))).await;
         if formed.is_err() {
             // The caller reads the answer when it has sent everything.
             let rest = async { while let Some(Ok(_)) = body.lock().await.next().await {} };

@@ -1,6 +1,8 @@
 //! The table of routes. Their handlers are in the files beside it, one per topic.
 
+mod archive;
 mod backup;
+mod backup_copy;
 pub(super) mod clients;
 mod cluster;
 pub(super) mod configuration;
@@ -158,6 +160,24 @@ fn cluster() -> Vec<Route> {
             .at_any_level()
             .named("getBackup", "Download a backup of the cluster; 503 if a stored message is unreadable")
             .fails(&[Conflict]),
+        post(ADMIN, "/api/v1/backup/copy", backup_copy::copy)
+            .named("copyFromBackup", "Add definitions or messages from a backup, for `rookery backup copy`")
+            .fails(&[NotFound, Conflict, Timeout])
+            .max_body(MAX_PUBLISH_BYTES),
+        get(VIEWER, "/api/v1/archive", archive::show).at_any_level().named(
+            "getArchive",
+            "Get the restorable period, the lag and the last verification of the archive",
+        ),
+        post(ADMIN, "/api/v1/archive/restore", archive::restore)
+            .at_any_level()
+            .named("restoreArchive", "Restore a cluster from the archive, or promote a standby")
+            .fails(&[Conflict, Timeout]),
+        post(ADMIN, "/api/v1/archive/handover", archive::hand_over)
+            .named("handOver", "Stop serving for good, and archive the rest of the log for a standby")
+            .fails(&[Conflict, Timeout]),
+        post(ADMIN, "/api/v1/archive/reset", archive::reset)
+            .named("resetArchive", "Upload a new base, and delete the archived history before it")
+            .fails(&[Conflict, Timeout]),
     ]
 }
 

@@ -74,6 +74,7 @@ fn not_ready(node: &Node) -> Vec<String> {
     reasons.extend(node.disk().trouble());
     match node.member() {
         None => reasons.push(node.why_not_member()),
+        Some(member) if member.is_retired() => reasons.push(server::archive::RETIRED.to_owned()),
         Some(member) => {
             reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
             reasons.extend(member.raft.watchdog().stall().map(|stall| stall.to_string()));
@@ -110,7 +111,8 @@ fn not_ready(node: &Node) -> Vec<String> {
 /// Why the node has not started yet. Once it has accepted clients, it counts as started until the process ends. Never
 /// waits.
 fn not_started(node: &Node) -> Vec<String> {
-    if node.mqtt().has_started() {
+    // A restart would only make a standby load its base again.
+    if node.mqtt().has_started() || node.is_standby() {
         return Vec::new();
     }
     match node.member() {

@@ -204,6 +204,18 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("stopRebalance", "/api/v1/cluster/rebalance", none.clone(), 200, r#""state":"balanced""#),
         ("drainNode", "/api/v1/nodes/@self/drain", none.clone(), 200, r#""for_good":false"#),
         ("undrainNode", "/api/v1/nodes/@self/undrain", none.clone(), 200, r#""draining":null"#),
+        ("getArchive", "/api/v1/archive", none.clone(), 200, r#""state":"disabled""#),
+        ("restoreArchive", "/api/v1/archive/restore", json!({}), 409, "archive.url"),
+        ("handOver", "/api/v1/archive/handover", none.clone(), 409, "archive.url"),
+        ("resetArchive", "/api/v1/archive/reset", none.clone(), 409, "archive.url"),
+        // `Command::Farewell`.
+        (
+            "copyFromBackup",
+            "/api/v1/backup/copy",
+            json!({ "items_base64": ["DQ=="] }),
+            400,
+            "unsupported item",
+        ),
         // A single node refuses these.
         ("restoreCluster", "/api/v1/cluster/restore", json!("a backup"), 409, "already in a cluster"),
         ("joinCluster", "/api/v1/cluster/join", json!({ "token": "x" }), 403, "token"),

@@ -44,4 +44,26 @@ pub enum BackupCommand {
         /// The directory.
         dir: PathBuf,
     },
+    /// Copy a tenant (--tenant), a stream or a work queue from a backup into a running cluster.
+    #[command(
+        after_long_help = "Examples:\n  rookery backup copy before.backup --tenant acme\n  rookery backup copy before.backup --stream orders"
+    )]
+    Copy(Box<CopyArgs>),
+}
+
+#[derive(Debug, Args)]
+pub struct CopyArgs {
+    /// The backup. Its messages are unpacked beside it.
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub api: ApiArgs,
+    /// Copy only this stream.
+    #[arg(long, value_name = "NAME", group = "sink")]
+    pub stream: Option<String>,
+    /// Copy only the unfinished jobs of this work queue.
+    #[arg(long, value_name = "NAME", group = "sink")]
+    pub queue: Option<String>,
+    /// Add to a stream or queue that is not empty, although it may have some of the messages already.
+    #[arg(long, requires = "sink")]
+    pub append: bool,
 }

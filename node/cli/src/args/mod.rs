@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod archive;
 mod backup;
 mod bench;
 mod bridges;
@@ -33,7 +34,8 @@ use clap_complete::Shell;
 
 pub use access::{AclCommand, BanCommand, GenerateArgs, GroupsCommand, RulesCommand, UsersCommand};
 pub use api::{ApiArgs, ApiKeyCommand, NodeArgs};
-pub use backup::{BackupArgs, BackupCommand};
+pub use archive::{ArchiveCommand, ConfirmedArgs, RestoreArgs};
+pub use backup::{BackupArgs, BackupCommand, CopyArgs};
 pub use bench::{BenchArgs, Work};
 pub use bridges::{BridgeArgs, BridgeCommand};
 pub use chart::ChartCommand;
@@ -155,6 +157,9 @@ pub enum Command {
     Import(ImportArgs),
     /// Back up a running cluster to a file.
     Backup(BackupArgs),
+    /// Inspect or restore the continuous backup, and promote a standby.
+    #[command(subcommand)]
+    Archive(ArchiveCommand),
     /// Show or change a node's log level.
     #[command(subcommand)]
     Log(LogCommand),

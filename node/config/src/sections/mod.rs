@@ -1,6 +1,7 @@
 //! Configuration keys with their defaults, bounds and explanations. Other crates declare their own keys.
 
 mod api;
+mod archive;
 mod auth;
 mod clients;
 mod cluster;
@@ -20,6 +21,7 @@ use util::settings::{SettingError, Unexpected, range, rule, section};
 use super::value::LogFormat;
 
 pub use api::ApiConfig;
+pub use archive::{ArchiveConfig, ArchiveUrl};
 pub use auth::AuthConfig;
 pub use clients::ClientsConfig;
 pub use cluster::ClusterConfig;

@@ -76,6 +76,9 @@ fn check(config: &Config, problems: &mut Vec<Problem>) {
     check_telemetry(config, problems);
     check_alarm_webhook(config, problems);
     check_flows(config, problems);
+    if let Err(BadSetting { key, what }) = archive::Archive::configured(&config.archive) {
+        problems.push(Problem::new(Location::KeyOf { section: "archive", key }, what));
+    }
 }
 
 /// The folders of flows must be there: a flow that cannot use them would fail much later.

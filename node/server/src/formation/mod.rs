@@ -31,7 +31,7 @@ pub(crate) struct Formation {
 
 impl Formation {
     /// Whether the node is forming or joining a cluster.
-    fn is_forming(&self) -> bool {
+    pub(crate) fn is_forming(&self) -> bool {
         self.forming.try_lock().is_err()
     }
 

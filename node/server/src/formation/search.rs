@@ -95,6 +95,9 @@ impl Search {
         }
         match self.ask_seeds().await? {
             Step::Join(token) => Bootstrap::lock(&self.node).await?.join(&token).await.map(|()| None),
+            Step::Found if self.node.is_standby() => {
+                Ok(Some("waiting for `rookery archive promote`".to_owned()))
+            }
             Step::Found if self.node.config().cluster.wait_for_restore => {
                 Ok(Some("waiting for `rookery cluster init --restore` (cluster.wait_for_restore)".to_owned()))
             }

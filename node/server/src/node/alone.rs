@@ -15,7 +15,7 @@ use util::env;
 use super::{Ended, Node};
 use crate::error::StartError;
 use crate::member::Member;
-use crate::restore::BackupStream;
+use crate::restore::RestoreSource;
 use crate::{founding, restore};
 
 /// Lists what would be lost with a cluster that has this state and so many `others` as members; `None`: nothing. Clean
@@ -81,7 +81,7 @@ impl<'a> Replacement<'a> {
     }
 
     /// Replaces the node's own cluster by a new one from the backup.
-    pub(super) async fn restore(&self, backup: BackupStream) -> Result<(), StartError> {
+    pub(super) async fn restore(&self, backup: RestoreSource) -> Result<(), StartError> {
         let dir = self.node.dir.clone();
         // The node gets a new id, since the backup may contain the present one.
         let identity = env::blocking(move || successor(&dir, env::random_u64().max(1))).await?;

@@ -12,7 +12,7 @@ use super::Node;
 use super::alone::Replacement;
 use crate::error::StartError;
 use crate::member::Member;
-use crate::restore::BackupStream;
+use crate::restore::RestoreSource;
 use crate::{capacity, formation, founding, restore, shown};
 
 /// Pause between attempts to join through the configured seeds.
@@ -23,6 +23,9 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// The data on disk cannot be used, or the configured token is invalid.
 pub(crate) async fn resume(node: &Arc<Node>) -> Result<(), StartError> {
+    if let Some(standby) = node.standby() {
+        env::spawn(standby.clone().follow(node.clone()));
+    }
     if let Some(cluster) = node.identity.cluster_id() {
         let keyring = saved_keyring(node, ClusterId(cluster))?;
         let known = node.identity.peers().into_iter().map(|(id, peer)| (id, peer.peer_addr)).collect();
@@ -35,6 +38,10 @@ pub(crate) async fn resume(node: &Arc<Node>) -> Result<(), StartError> {
     }
     let config = node.config();
     let Some(path) = &config.cluster.token_file else {
+        if node.is_standby() {
+            info!("{}", node.why_not_member());
+            return Ok(());
+        }
         if !node.configuration.names_a_cluster() {
             return Bootstrap::lock(node).await?.found_alone().await;
         }
@@ -116,7 +123,7 @@ impl<'a> Bootstrap<'a> {
     ///
     /// # Errors
     /// A disk or system error; the backup cannot be used; data of this node would be lost.
-    pub async fn init(self, backup: Option<BackupStream>) -> Result<bool, StartError> {
+    pub async fn init(self, backup: Option<RestoreSource>) -> Result<bool, StartError> {
         if self.node.identity.cluster_id().is_none() {
             self.begin_cluster_of_one(backup, false).await?;
         } else if !self.node.is_alone() {
@@ -150,7 +157,7 @@ impl<'a> Bootstrap<'a> {
 
     async fn begin_cluster_of_one(
         &self,
-        backup: Option<BackupStream>,
+        backup: Option<RestoreSource>,
         is_alone: bool,
     ) -> Result<(), StartError> {
         self.node.formation.stop_answering().await;
@@ -211,7 +218,7 @@ impl<'a> Bootstrap<'a> {
         Ok(())
     }
 
-    async fn begin_with(&self, backup: Option<BackupStream>) -> Result<Option<ClusterId>, StartError> {
+    async fn begin_with(&self, backup: Option<RestoreSource>) -> Result<Option<ClusterId>, StartError> {
         let wrong = if backup.is_some() { StartError::Backup } else { StartError::Runtime };
         let budget_bytes = self.node.config().limits.max_backlog_bytes;
         restore::begin_with(&self.node.dir, self.node.as_peer(), backup, budget_bytes).await.map_err(wrong)

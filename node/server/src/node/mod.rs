@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tracing::{error, warn};
 use util::env;
 
+use super::archive::{RETIRED, Standby};
 use super::clock_skew::ClockSkew;
 use super::configuration::Configuration;
 use super::disk::Disk;
@@ -121,6 +122,7 @@ pub struct Node {
     pub(super) formation: Formation,
     mqtt: MqttEndpoint,
     flows: FlowRunner,
+    standby: Option<Arc<Standby>>,
     monitors: Monitors,
     /// Held while a backup is made.
     backing_up: Arc<tokio::sync::Mutex<()>>,
@@ -155,6 +157,7 @@ impl Node {
         Arc::new(Self {
             configuration: shared.configuration.clone(),
             mqtt: MqttEndpoint::new(shared.loops, info.connections_max),
+            standby: shared.archive.clone().map(|archive| Standby::new(archive, dir.standby())),
             dir,
             identity,
             info,
@@ -241,6 +244,16 @@ impl Node {
         &self.flows
     }
 
+    /// `None`: no archive is configured.
+    pub fn standby(&self) -> Option<&Arc<Standby>> {
+        self.standby.as_ref()
+    }
+
+    /// Whether it follows an archive instead of being in a cluster.
+    pub fn is_standby(&self) -> bool {
+        self.config().archive.standby && self.cluster_id().is_none()
+    }
+
     /// Which other nodes answer this one, and how fast.
     pub fn reach(&self) -> &Reach {
         &self.monitors.reach
@@ -296,6 +309,7 @@ impl Node {
         self.monitors
             .disk
             .trouble()
+            .or_else(|| self.member()?.is_retired().then(|| RETIRED.to_owned()))
             .or_else(incomplete)
             .or_else(|| self.member()?.broker.backlogs.store().fault().map(|fault| fault.to_string()))
             .or_else(|| self.member()?.floor_blockers())
@@ -311,7 +325,12 @@ impl Node {
         if self.cluster_id().is_some() {
             return "loading its data".to_owned();
         }
-        self.formation.waits_for().unwrap_or_else(|| "not in a cluster yet".to_owned())
+        let why = if self.is_standby() {
+            "a standby, until `rookery archive promote`"
+        } else {
+            "not in a cluster yet"
+        };
+        self.formation.waits_for().unwrap_or_else(|| why.to_owned())
     }
 
     /// # Errors

@@ -22,6 +22,7 @@ impl Node {
             dir: DataDir::new("/nonexistent"),
             info: member.info().clone(),
             loops: 0,
+            archive: None,
             acceptors: Vec::new(),
             ticket_keys: Arc::default(),
             handles_sighup: false,

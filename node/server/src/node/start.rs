@@ -65,6 +65,7 @@ impl Node {
             founders: self.founders(&snapshots).await?,
             snapshot_log_bytes: cluster_config.snapshot_log_bytes,
             kept_log_bytes: cluster_config.kept_log_bytes,
+            has_log_reader: config.archive.url.is_some(),
             incoming_dir: Some(self.dir.snapshots()),
             seeds: cluster_config.seeds.iter().map(ToString::to_string).collect(),
             ..NodeConfig::default()
@@ -128,6 +129,19 @@ impl Node {
             }
         });
         member.start_epoch();
+        if let Some(standby) = self.standby() {
+            // Not on the runtime of Raft: signing and TLS take milliseconds per object.
+            let archiver = env::spawn(crate::archive::run(
+                member.clone(),
+                standby.archive().clone(),
+                config.archive.clone(),
+            ));
+            let mut stopping = self.lifecycle.stopping();
+            env::spawn(async move {
+                let _ = stopping.wait_for(|stop| *stop).await;
+                archiver.abort();
+            });
+        }
         let (on, stop) = (self.dir.clone(), self.lifecycle.stopping());
         env::spawn_on(&self.runtime, disk::watch(self.clone(), on, written, member.clone(), stop));
         env::spawn_on(

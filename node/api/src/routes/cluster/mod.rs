@@ -13,7 +13,7 @@ use cluster::peer;
 use cluster::peer::forward::round_trip;
 use cluster::raft::Change;
 use serde_json::json;
-use server::{BackupStream, Bootstrap, Ended, Member, Node};
+use server::{Bootstrap, Ended, Member, Node, RestoreSource};
 use state::NodeId;
 use util::env;
 use util::settings::HostPort;
@@ -54,10 +54,10 @@ pub async fn init(
 ///
 /// # Errors
 /// `Conflict` if the node is in a cluster already; `Invalid` if the backup is damaged or of a newer version.
-pub async fn form(node: &Arc<Node>, backup: Option<BackupStream>) -> Result<ClusterStatus, ApiError> {
+pub async fn form(node: &Arc<Node>, backup: Option<RestoreSource>) -> Result<ClusterStatus, ApiError> {
     let config = node.config();
     if config.cluster.expect > 0 && !node.is_alone() {
-        if backup.is_some() && (!config.cluster.wait_for_restore || node.cluster_id().is_some()) {
+        if backup.is_some() && (!config.waits_for_restore() || node.cluster_id().is_some()) {
             let message = "this node forms or joins a cluster through its seeds; to restore a backup, start all nodes \
                  with empty data directories and cluster.wait_for_restore = true";
             return Err(ApiError::new(ErrorKind::Conflict, message));

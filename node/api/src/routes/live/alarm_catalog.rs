@@ -222,6 +222,18 @@ const KINDS: &[Kind] = &[
         "how-to/tenants.md#quotas",
     ),
     shared("config_refused", Warning, "The last configuration reload failed.", "how-to/configuration.md"),
+    shared(
+        "archive_failing",
+        Critical,
+        "Requests to the archive fail, or it is more than 20 s behind.",
+        "how-to/disaster-recovery.md#alarms",
+    ),
+    shared(
+        "archive_gap",
+        Warning,
+        "In the last day, an archived object was found missing or damaged, or log was purged before its upload.",
+        "how-to/disaster-recovery.md#alarms",
+    ),
 ];
 
 /// `None`: the code comes from a newer node.

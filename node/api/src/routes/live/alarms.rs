@@ -104,6 +104,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(certificates(node));
     alarms.extend(flows(node));
     alarms.extend(tenants(member));
+    alarms.extend(archive(node));
     if !node.configuration().last_read().1 {
         let name = &node.info().name;
         let text = format!("the last configuration reload on {name} failed");
@@ -120,6 +121,19 @@ fn tenants(member: &Member) -> impl Iterator<Item = Alarm> {
         let help = format!("check its usage with `rookery tenants show {name}`, and raise the quota with `rookery tenants set`");
         warning("tenant_at_quota", text, help).about(name)
     })
+}
+
+fn archive(node: &Node) -> impl Iterator<Item = Alarm> {
+    let status = crate::routes::archive::status(node);
+    let failing = status.error.map(|error| {
+        let help = "clients are unaffected, but recent changes could not be restored: check the bucket and archive.*";
+        critical("archive_failing", format!("archiving is failing: {error}"), help)
+    });
+    let gap = status.gap.map(|cause| {
+        let help = "the archive heals itself; `rookery archive status` shows what can still be restored";
+        warning("archive_gap", format!("the archive has a gap: {cause}"), help)
+    });
+    failing.into_iter().chain(gap)
 }
 
 fn disk(node: &Node) -> Option<Alarm> {

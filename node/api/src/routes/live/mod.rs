@@ -219,7 +219,8 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
         retained_messages: counts.retained_messages as u64,
         queued_messages: member.broker.backlogs.stats().offline_messages,
     };
-    Live { at_ms: env::wall_ms(), cluster, nodes, alarms }
+    let archive = node.standby().map(|_| super::archive::status(node));
+    Live { at_ms: env::wall_ms(), cluster, nodes, alarms, archive }
 }
 
 /// Adds what the node has said. `end`: the last log entry.

@@ -1,6 +1,7 @@
 //! The metrics at `/metrics`. Each is one entry of a table here, with its name, help, labels and how to read it.
 //! `docs/reference/metrics.md` is generated from the tables.
 
+mod archive;
 mod clients;
 mod cluster;
 mod family;
@@ -50,6 +51,9 @@ fn text(node: &Node, workers: WorkerCounts) -> String {
     families.extend(Family::read_all(queues::FAMILIES, &Queues::of(node, workers)));
     families.extend(Family::read_all(tenants::FAMILIES, &Tenants::of(node)));
     families.extend(Family::read_all(flows::FAMILIES, &Flows::of(node)));
+    if node.standby().is_some() {
+        families.extend(Family::read_all(archive::FAMILIES, &super::archive::status(node)));
+    }
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot encode the metrics");
         String::new()

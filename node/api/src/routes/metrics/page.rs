@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use prometheus::proto::MetricType;
 
 use super::family::Family;
-use super::{clients, cluster, flows, node, queues, streams, tenants};
+use super::{archive, clients, cluster, flows, node, queues, streams, tenants};
 
 const HEAD: &str = "# Metrics reference
 
@@ -24,6 +24,7 @@ fn page() -> String {
     let mut page = HEAD.to_owned();
     section(&mut page, "Clients and messages", clients::FAMILIES);
     section(&mut page, "Cluster and state", cluster::FAMILIES);
+    section(&mut page, "Archive", archive::FAMILIES);
     section(&mut page, "Streams", streams::FAMILIES);
     section(&mut page, "Work queues", queues::FAMILIES);
     section(&mut page, "Tenants and quotas", tenants::FAMILIES);
@@ -69,6 +70,7 @@ fn alerts_and_dashboard_name_existing_metrics() {
     }
     let known: std::collections::BTreeSet<String> = names(clients::FAMILIES)
         .chain(names(cluster::FAMILIES))
+        .chain(names(archive::FAMILIES))
         .chain(names(streams::FAMILIES))
         .chain(names(queues::FAMILIES))
         .chain(names(tenants::FAMILIES))

@@ -1,0 +1,65 @@
+//! The archive. Times are Unix time in milliseconds.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The state of continuous backup, or of a standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveStatus {
+    /// `disabled`, `starting` (nothing is restorable yet), `archiving`, `failing`, `standby` or `retired`.
+    pub state: String,
+    /// What can be restored, oldest first. There is more than one period after a gap or a promotion.
+    pub periods: Vec<ArchivePeriod>,
+    /// What losing every node would cost. On a standby, the age of its state, which is up to a minute while the cluster is
+    /// idle. `null`: unknown.
+    pub lag_ms: Option<u64>,
+    /// Approximate size of the archive.
+    pub bytes: u64,
+    /// When the last verification began, as Unix time in milliseconds.
+    pub verified_at_ms: Option<u64>,
+    /// Why archiving or following fails.
+    pub error: Option<String>,
+    /// The cause of a gap that was found in the last 24 hours.
+    pub gap: Option<String>,
+    /// A reset has not deleted the history yet.
+    pub resetting: bool,
+}
+
+/// Its bounds are Unix time in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchivePeriod {
+    pub from_ms: u64,
+    pub until_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveRestoreRequest {
+    /// The moment to restore, as Unix time in milliseconds; `null`: the end of the archive.
+    pub until_ms: Option<u64>,
+    /// Take the archive over, which retires its cluster. Otherwise that cluster is unaffected, and flows start paused.
+    #[serde(default)]
+    pub promote: bool,
+    /// Settle for what precedes a gap, or for what a standby has if the archive is unavailable.
+    #[serde(default)]
+    pub force: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveRestored {
+    /// The restored moment, as Unix time in milliseconds.
+    pub until_ms: u64,
+    /// The old cluster had handed over, and its whole log was restored.
+    pub lossless: bool,
+    /// What `force` has overridden.
+    pub warnings: Vec<String>,
+}
+
+/// One step of `rookery backup copy`.
+// Not `Debug`: it may hold password hashes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CopyRequest {
+    /// Definitions or messages from a backup, encoded as in the Raft log.
+    pub items_base64: Vec<String>,
+}

@@ -1,0 +1,29 @@
+//! The archive of a cluster in a bucket: its layout, formats and verification. `DESIGN.md` has the decisions.
+//!
+//! ```text
+//! store     the interface to a bucket;  memory: its twin for simulations
+//! remote    S3 and directories;  http: the client for S3
+//! envelope  the checksum and encryption of each object
+//! catalog   the header of a segment, which describes the whole archive
+//! layout    `Archive`: segments and bases as named objects
+//! upkeep    verification and retention
+//! ```
+
+mod catalog;
+mod envelope;
+#[cfg(feature = "object-store")]
+mod http;
+mod layout;
+mod memory;
+#[cfg(feature = "object-store")]
+mod remote;
+mod store;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+pub use catalog::{Base, Damage, Head};
+pub use layout::{Archive, OBJECT_BYTES, Segment, Tip};
+pub use memory::MemoryStore;
+pub use store::{Error, Result};
+pub use upkeep::Verifier;

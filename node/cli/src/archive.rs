@@ -1,0 +1,132 @@
+//! `rookery archive`
+
+use std::time::Duration;
+
+use api::archive::{ArchiveRestoreRequest, ArchiveRestored, ArchiveStatus};
+use serde_json::json;
+use server::archive::shown_date;
+use util::env;
+
+use super::args::{ArchiveCommand, ConfirmedArgs, Format, RestoreArgs};
+use super::client::Api;
+use super::exit::{Exit, Failure};
+use super::out;
+
+const PATH: &str = "/api/v1/archive";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A base or a log of terabytes takes hours.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(86_400);
+/// The leader notices new entries within this time. Until then, an idle cluster still reports no lag.
+const REPORT_DELAY: Duration = Duration::from_millis(1_500);
+
+pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure> {
+    let status = match command {
+        ArchiveCommand::Restore(args) => return restore(args, false, format).await,
+        ArchiveCommand::Promote { restore: args, yes } => {
+            let question =
+                "Promote this node? The old cluster stops for good, and whatever is not restored is lost.";
+            out::confirm(question, yes)?;
+            return restore(args, true, format).await;
+        }
+        ArchiveCommand::Status { api, wait: false } => Api::new(api.api).get(PATH).await?,
+        ArchiveCommand::Status { api, wait: true } => {
+            let began = env::now();
+            let is_current = |status: &ArchiveStatus| match status.lag_ms {
+                Some(_) if status.state == "standby" => status.error.is_none(),
+                Some(0) => began.elapsed() > REPORT_DELAY,
+                lag_ms => {
+                    lag_ms.is_some_and(|ms| began.elapsed() > Duration::from_millis(ms) + POLL_INTERVAL)
+                }
+            };
+            wait_until(&Api::new(api.api), WAIT_TIMEOUT, is_current).await?
+        }
+        ArchiveCommand::Handover(ConfirmedArgs { api, yes }) => {
+            out::confirm(
+                "Hand over? This cluster disconnects all clients, and stops serving for good.",
+                yes,
+            )?;
+            let status = Api::new(api.api)
+                .with_timeout(TRANSFER_TIMEOUT)
+                .post(&format!("{PATH}/handover"), &json!({}))
+                .await?;
+            out::say("the whole log is archived; now run `rookery archive promote` on the standby");
+            status
+        }
+        ArchiveCommand::Reset(ConfirmedArgs { api, yes }) => {
+            out::confirm("Delete the archived history? No earlier moment can be restored afterwards.", yes)?;
+            let api = Api::new(api.api);
+            api.post::<ArchiveStatus>(&format!("{PATH}/reset"), &json!({})).await?;
+            out::say("uploading a new base; the reset continues if this command exits");
+            let status = wait_until(&api, TRANSFER_TIMEOUT, |it| !it.resetting || it.error.is_some()).await?;
+            if let Some(error) = status.error.as_deref().filter(|_| status.resetting) {
+                let what = format!(
+                    "the history is not deleted yet, and the cluster keeps trying: {}",
+                    out::escaped(error)
+                );
+                return Err(Failure::new(Exit::Unhealthy, what));
+            }
+            status
+        }
+    };
+    out::show(format, &status, describe)
+}
+
+async fn wait_until(
+    api: &Api,
+    timeout: Duration,
+    holds: impl Fn(&ArchiveStatus) -> bool,
+) -> Result<ArchiveStatus, Failure> {
+    let deadline = env::now() + timeout;
+    loop {
+        let (exit, why) = match api.get::<ArchiveStatus>(PATH).await {
+            Ok(status) if matches!(&*status.state, "disabled" | "retired") => {
+                return Err(Failure::new(Exit::Error, format!("the archive's state is {}", status.state)));
+            }
+            Ok(status) if holds(&status) => return Ok(status),
+            Ok(status) => (Exit::Timeout, out::escaped(&status.error.unwrap_or(status.state))),
+            // The node may still be starting.
+            Err(failure) if failure.exit == Exit::Unhealthy => (failure.exit, failure.message),
+            Err(failure) => return Err(failure),
+        };
+        if env::now() >= deadline {
+            return Err(Failure::new(exit, format!("timed out waiting for the archive: {why}")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn restore(
+    RestoreArgs { api, until, force }: RestoreArgs,
+    promote: bool,
+    format: Format,
+) -> Result<(), Failure> {
+    let (api, request) = (Api::new(api.api), ArchiveRestoreRequest { until_ms: until, promote, force });
+    let restored: ArchiveRestored =
+        api.with_timeout(TRANSFER_TIMEOUT).post(&format!("{PATH}/restore"), &request).await?;
+    restored.warnings.iter().for_each(|warning| out::say(&format!("warning: {}", out::escaped(warning))));
+    out::show(format, &restored, |restored| {
+        let note = match (promote, restored.lossless) {
+            (false, _) => "flows are paused",
+            (true, true) => "the old cluster had handed over, so nothing is missing",
+            (true, false) => "anything acknowledged later is missing",
+        };
+        format!("serving the state of {}; {note}\n", shown_date(restored.until_ms))
+    })
+}
+
+fn describe(status: &ArchiveStatus) -> String {
+    let periods = status.periods.iter();
+    let mut rows = vec![("state", status.state.clone())];
+    rows.extend(
+        periods
+            .map(|it| ("restorable", format!("{} to {}", shown_date(it.from_ms), shown_date(it.until_ms)))),
+    );
+    rows.extend(status.lag_ms.map(|ms| ("lag", format!("{:.1} s", ms as f64 / 1e3))));
+    rows.extend((status.bytes > 0).then(|| ("size", format!("{} MiB", status.bytes.div_ceil(1 << 20)))));
+    rows.extend(status.verified_at_ms.map(|ms| ("verified", shown_date(ms))));
+    rows.extend(status.resetting.then(|| ("reset", "in progress".to_owned())));
+    rows.extend(status.gap.clone().map(|cause| ("gap", cause)));
+    rows.extend(status.error.clone().map(|error| ("error", error)));
+    rows.iter().map(|(name, value)| format!("{name:<11} {}\n", out::escaped(value))).collect()
+}

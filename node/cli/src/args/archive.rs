@@ -1,0 +1,57 @@
+//! `rookery archive`
+
+use clap::{Args, Subcommand};
+
+use super::ApiArgs;
+
+#[derive(Debug, Subcommand)]
+pub enum ArchiveCommand {
+    /// Show the restorable period, the lag and the last verification.
+    Status {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Wait up to a minute until everything acknowledged so far is restorable.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Restore the archive on an empty node, with flows paused. The archived cluster is unaffected.
+    #[command(after_long_help = "Example:\n  rookery archive restore --until 2027-01-15T08:00:00Z")]
+    Restore(RestoreArgs),
+    /// Make a standby the cluster of the archive. The old cluster stops serving when it notices.
+    Promote {
+        #[command(flatten)]
+        restore: RestoreArgs,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+    /// Stop this cluster for good and archive the rest of its log, so that a promotion loses nothing.
+    Handover(ConfirmedArgs),
+    /// Upload a new base, and delete the history before it, with any purged messages.
+    Reset(ConfirmedArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    pub api: ApiArgs,
+    /// The moment to restore, as RFC 3339 or Unix time. Defaults to the end of the archive.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub until: Option<u64>,
+    /// Settle for what precedes a gap, or for what a standby has if the archive is unavailable.
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ConfirmedArgs {
+    #[command(flatten)]
+    pub api: ApiArgs,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+fn time(text: &str) -> Result<u64, &'static str> {
+    state::End::parse_time(text).or(Err("expected a time with its zone, such as 2027-01-15T08:00:00Z"))
+}

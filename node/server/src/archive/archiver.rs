@@ -1,0 +1,254 @@
+//! Archives a cluster while this node leads it. Nothing here is on the path of an acknowledgement.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::{Archive, Base, Damage, Error, Head, Result, Tip, Verifier};
+use config::ArchiveConfig;
+use parking_lot::Mutex;
+use state::{ArchiveCommand, ArchiveReport, ArchiveState};
+use tokio::sync::watch;
+use tracing::{error, info, warn};
+use util::env;
+
+use super::shipper::Shipper;
+use super::{RETIRED, base};
+use crate::Member;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds the backoff of bases and verifications, which are costly to repeat.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A report is repeated this often, so that its absence shows.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs on every member, and never returns.
+pub async fn run(member: Arc<Member>, archive: Archive, config: ArchiveConfig) {
+    let lead = async {
+        let mut leader = member.raft.leader_changes();
+        while leader.wait_for(|leader| *leader == Some(member.id())).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = leader.changed() => {}
+                () = Archiver::lead(&member, &archive, &config) => {}
+            }
+        }
+    };
+    tokio::join!(follow_state(&member), lead);
+}
+
+fn state_of(member: &Member) -> ArchiveState {
+    member.broker.state().cluster().archive().clone()
+}
+
+pub(super) fn owner_of(member: &Member) -> String {
+    state_of(member).owner.unwrap_or_else(|| member.channels.identity().cluster.to_string())
+}
+
+/// Checks that a standby could restore the newest segment. A retired cluster could not replace a damaged base.
+pub async fn check_restorable(member: &Member, archive: &Archive) -> Result<()> {
+    // An idle cluster may not have noticed an outage yet.
+    archive.probe().await?;
+    let Tip { number, head } = archive.tip().await?;
+    let is_intact = number == head.number && head.owner == owner_of(member);
+    let Some(base) = head.current_base().filter(|_| is_intact) else {
+        return Err(Error::Gap("the archive has no current base of this cluster".to_owned()));
+    };
+    let ArchiveReport { verified_segment, verified_ms, .. } = state_of(member).last_report;
+    let current = Head { bases: vec![base.clone()], ..head };
+    let mut damage =
+        Verifier::new(archive, verified_segment, verified_ms).pass(&current, verified_ms).await?;
+    damage.pop().map_or(Ok(()), |damage| Err(Error::Gap(damage.what)))
+}
+
+/// Whether a retired cluster has nothing left to upload.
+pub async fn is_handed_over(member: &Member, archive: &Archive) -> Result<bool> {
+    let head = archive.tip().await?.head;
+    if head.owner != owner_of(member) {
+        return Err(Error::Refused("a standby has already been promoted".to_owned()));
+    }
+    Ok(head.is_final && head.current_base().is_some())
+}
+
+async fn follow_state(member: &Member) {
+    let (mut ticks, mut has_caught_up) = (env::ticks(INTERVAL), false);
+    loop {
+        // The report in a snapshot can predate the log, and would then retain nothing.
+        has_caught_up |= member.broker.node.may_acknowledge();
+        let state = state_of(member);
+        if has_caught_up {
+            member.raft.committed_log().retain_from(Some(state.last_report.index).filter(|index| *index > 0));
+        }
+        if state.is_retired {
+            error!("{RETIRED}");
+            // A node that has restarted would otherwise propose its epoch forever.
+            return member.raft.proposer().close();
+        }
+        ticks.tick().await;
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Task {
+    Log,
+    Base,
+    Upkeep,
+}
+
+/// Changes of the catalog that wait for the next segment.
+#[derive(Clone, Default)]
+pub(super) struct Amendments {
+    pub base: Option<Base>,
+    pub damage: Vec<Damage>,
+}
+
+/// What the tasks of one term share.
+pub(super) struct Archiver<'a> {
+    pub member: &'a Member,
+    pub archive: &'a Archive,
+    config: &'a ArchiveConfig,
+    /// Of the newest segment, while it is known to be this cluster's.
+    pub head: Mutex<Option<Head>>,
+    pub amendments: Mutex<Amendments>,
+    report: watch::Sender<ArchiveReport>,
+    /// By [`Task`].
+    errors: Mutex<[Option<String>; 3]>,
+}
+
+impl<'a> Archiver<'a> {
+    async fn lead(member: &'a Member, archive: &'a Archive, config: &'a ArchiveConfig) {
+        // Until then the date is unknown, or a member may not understand the reports.
+        while !(state_of(member).is_retired
+            || member.broker.node.may_acknowledge() && member.broker.state().cluster().can_archive())
+        {
+            tokio::time::sleep(INTERVAL / 10).await;
+        }
+        let this = Self {
+            member,
+            archive,
+            config,
+            head: Mutex::default(),
+            amendments: Mutex::default(),
+            report: watch::Sender::new(state_of(member).last_report),
+            errors: Mutex::default(),
+        };
+        tokio::join!(this.ship_log(), this.write_bases(), this.maintain(), this.publish_reports());
+    }
+
+    pub fn state(&self) -> ArchiveState {
+        state_of(self.member)
+    }
+
+    pub fn date_ms(&self) -> u64 {
+        self.member.broker.node.date_ms()
+    }
+
+    /// The oldest moment that has to stay restorable.
+    pub fn cutoff_ms(&self) -> u64 {
+        self.date_ms().saturating_sub(self.config.retention_s * 1_000)
+    }
+
+    pub fn report(&self, change: impl FnOnce(&mut ArchiveReport)) {
+        self.report.send_if_modified(|report| {
+            let before = report.clone();
+            change(report);
+            *report != before
+        });
+    }
+
+    /// Reports the result of a round, and returns the pause before the next.
+    fn note(&self, task: Task, result: Result<()>, pause: Duration) -> Duration {
+        let error = result.err().map(|error| error.to_string());
+        let before = std::mem::replace(&mut self.errors.lock()[task as usize], error.clone());
+        match (&error, before) {
+            (Some(error), None) => warn!(error, "archiving failed; retrying"),
+            (None, Some(_)) => info!("archiving has recovered"),
+            _ => {}
+        }
+        self.report(|report| report.error = self.errors.lock().iter().flatten().next().cloned());
+        if error.is_some() { BACKOFF_MAX.min(pause * 2) } else { INTERVAL }
+    }
+
+    async fn ship_log(&self) {
+        let (mut shipper, mut ticks) = (Shipper::new(self), env::ticks(INTERVAL));
+        loop {
+            self.note(Task::Log, shipper.round().await, INTERVAL);
+            ticks.tick().await;
+        }
+    }
+
+    async fn write_bases(&self) {
+        let mut pause = INTERVAL / 2;
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(head) = self.head.lock().clone() else { continue };
+            // While the log cannot be uploaded, a base would fail too, or belong to a chain that is about to break.
+            let is_due = head.is_base_due(self.config.retention_s * 1_000)
+                && self.amendments.lock().base.is_none()
+                && self.errors.lock()[Task::Log as usize].is_none();
+            let mut written = Ok(());
+            if is_due {
+                let base = base::upload(self.member, self.archive, &head).await;
+                written = base.map(|base| self.amendments.lock().base = Some(base));
+            }
+            pause = self.note(Task::Base, written, pause);
+        }
+    }
+
+    async fn maintain(&self) {
+        let ArchiveReport { verified_segment, verified_ms, .. } = self.state().last_report;
+        let (mut verifier, mut pause) =
+            (Verifier::new(self.archive, verified_segment, verified_ms), INTERVAL);
+        loop {
+            tokio::time::sleep(pause).await;
+            pause = self.note(Task::Upkeep, self.prune_and_verify(&mut verifier).await, pause);
+        }
+    }
+
+    async fn prune_and_verify(&self, verifier: &mut Verifier<'_>) -> Result<()> {
+        let Some(mut head) = self.head.lock().clone() else { return Ok(()) };
+        let Some(&Base { listed_in, reset_ms, .. }) = head.bases.last() else { return Ok(()) };
+        let (last, now_ms) = (self.report.borrow().clone(), self.date_ms());
+        if (listed_in..=head.number).contains(&last.verified_segment)
+            && now_ms.abs_diff(last.verified_ms) < self.config.verify_interval_s * 1_000
+        {
+            return Ok(());
+        }
+        // Without waiting for a segment to record it: a full bucket takes none until something is deleted.
+        head.expire(self.cutoff_ms());
+        let pruned = self.archive.prune(&head).await;
+        let damage = verifier.pass(&head, now_ms).await?;
+        for Damage { what, .. } in &damage {
+            error!("the archive has a gap: {what}");
+            self.report(|report| report.gap = Some((now_ms, what.clone())));
+        }
+        // Until a segment has recorded the damage, the next pass or the next leader has to find it again.
+        let intact = damage.first().map_or(Ok(()), |first| Err(Error::Gap(first.what.clone())));
+        self.amendments.lock().damage = damage;
+        intact.and(pruned)?;
+        self.report(|report| {
+            (report.verified_segment, report.verified_ms, report.reset_ms) = (head.number, now_ms, reset_ms);
+        });
+        Ok(())
+    }
+
+    /// A task of its own, so that the lag shows while an upload hangs.
+    async fn publish_reports(&self) {
+        let mut reports = self.report.subscribe();
+        while !self.state().is_retired {
+            let _ = tokio::time::timeout(REPORT_INTERVAL, reports.changed()).await;
+            let report = ArchiveReport { reported_ms: self.date_ms(), ..reports.borrow_and_update().clone() };
+            if self
+                .member
+                .broker
+                .node
+                .log
+                .change_archive(ArchiveCommand::Report(Box::new(report)))
+                .await
+                .is_err()
+            {
+                reports.mark_changed();
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    }
+}

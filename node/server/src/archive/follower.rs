@@ -1,0 +1,182 @@
+//! Fetches a base and the segments after it for a [`Replay`].
+
+use std::io;
+use std::path::PathBuf;
+
+use archive::{Archive, Base, Error, Head, Result, Segment};
+use backlog::MessageStore;
+use futures::StreamExt as _;
+use tracing::{info, warn};
+use util::env;
+
+use super::{Replay, base, shown_date};
+
+/// Most segments are small, so latency limits a restore.
+const FETCHES: usize = 8;
+/// An entry is dated by the tick of the clock before it.
+const TICK_MS: u64 = 250;
+
+pub(super) struct Follower {
+    archive: Archive,
+    /// For the message store.
+    pub dir: PathBuf,
+    pub replay: Option<Replay>,
+    chain: u64,
+    next_segment: u64,
+    /// The first segment of the newest base that was tried.
+    newest_base: u64,
+    /// The replay has what the cluster had applied by then.
+    pub until_ms: u64,
+    /// It has the whole log of a cluster that has handed over, and nobody else has continued that.
+    pub is_final: bool,
+}
+
+impl Follower {
+    pub fn new(archive: Archive, dir: PathBuf) -> Self {
+        Self {
+            archive,
+            dir,
+            replay: None,
+            chain: 0,
+            next_segment: 0,
+            newest_base: 0,
+            until_ms: 0,
+            is_final: false,
+        }
+    }
+
+    /// Frees the state, and deletes its messages.
+    pub async fn clear(&mut self) -> io::Result<()> {
+        let (replay, dir) = (self.replay.take(), self.dir.clone());
+        env::blocking(move || {
+            replay.inspect(|replay| replay.messages.close());
+            if dir.exists() { std::fs::remove_dir_all(dir) } else { Ok(()) }
+        })
+        .await
+    }
+
+    /// Applies the next segment without a listing. Returns false if there is none, or if it was deleted.
+    pub async fn poll(&mut self) -> Result<bool> {
+        let Some(segment) = self.archive.try_segment(self.next_segment).await? else { return Ok(false) };
+        self.apply(segment, u64::MAX).await
+    }
+
+    /// Replays up to a date, or to the end of the archive. After a gap, the replay has what precedes it.
+    pub async fn catch_up(&mut self, until_ms: Option<u64>) -> Result<()> {
+        let (tip, limit_ms) = (self.archive.tip().await?, until_ms.unwrap_or(u64::MAX));
+        let bases: Vec<&Base> = tip.head.bases.iter().filter(|base| base.from_ms <= limit_ms).collect();
+        // An archive that was emptied starts over at the first number.
+        if until_ms.is_some() || self.replay.is_none() || tip.number + 1 < self.next_segment {
+            if bases.is_empty() || until_ms > Some(tip.head.until_ms) {
+                return Err(out_of_range(&tip.head, limit_ms));
+            }
+            self.load(&bases).await?;
+        }
+        let mut replayed = self.replay_to(tip.number, limit_ms).await;
+        if matches!(replayed, Err(Error::Gap(_)))
+            && bases.last().is_some_and(|it| it.first_segment > self.newest_base.max(self.next_segment))
+        {
+            self.load(&bases).await?;
+            replayed = self.replay_to(tip.number, limit_ms).await;
+        }
+        replayed.map_err(|error| match error {
+            Error::Gap(what) => {
+                Error::Gap(format!("the archive has a gap after {}: {what}", shown_date(self.until_ms)))
+            }
+            error => error,
+        })
+    }
+
+    /// Loads the newest of these bases that is intact.
+    async fn load(&mut self, bases: &[&Base]) -> Result<()> {
+        let mut result = Ok(());
+        self.newest_base = bases.last().map_or(0, |base| base.first_segment);
+        for base in bases.iter().rev() {
+            self.clear().await?;
+            info!(bytes = base.bytes, "loading the archived base of {}", shown_date(base.from_ms));
+            let (dir, index) = (self.dir.clone(), base.index);
+            match base::download(&self.archive, base, move |from| {
+                Replay::load(from, index, MessageStore::open(&dir)?)
+            })
+            .await
+            {
+                Err(error @ Error::Gap(_)) => {
+                    warn!(%error, "cannot load this base");
+                    result = result.and(Err(error));
+                }
+                replay => {
+                    (self.replay, self.is_final) = (Some(replay?), false);
+                    (self.chain, self.next_segment, self.until_ms) =
+                        (base.chain, base.first_segment, base.from_ms);
+                    return Ok(());
+                }
+            }
+        }
+        result
+    }
+
+    async fn replay_to(&mut self, last_segment: u64, limit_ms: u64) -> Result<()> {
+        let archive = self.archive.clone();
+        // Spawned, so that they neither pause nor time out while a segment is applied.
+        let fetch = move |number| {
+            let archive = archive.clone();
+            env::spawn(async move { archive.segment(number).await })
+        };
+        let mut segments =
+            futures::stream::iter(self.next_segment..=last_segment).map(fetch).buffered(FETCHES);
+        while self.until_ms < limit_ms
+            && let Some(segment) = segments.next().await
+        {
+            if !self.apply(segment.map_err(io::Error::other)??, limit_ms).await? {
+                self.until_ms = limit_ms;
+            }
+        }
+        self.until_ms = self.until_ms.min(limit_ms);
+        Ok(())
+    }
+
+    /// Returns false if it has stopped at the limit.
+    async fn apply(&mut self, Segment { head, entries }: Segment, limit_ms: u64) -> Result<bool> {
+        if head.chain != self.chain {
+            return Err(Error::Gap(format!(
+                "the log continues at {}, from a new base",
+                shown_date(head.until_ms)
+            )));
+        }
+        let Some(mut replay) = self.replay.take() else { return Ok(false) };
+        let is_within = head.until_ms > self.until_ms && head.until_ms <= limit_ms;
+        let clock_ms = limit_ms.saturating_sub_signed(head.clock_offset_ms).saturating_sub(TICK_MS);
+        let (replay, applied) = env::blocking(move || {
+            let each = |entry| replay.apply(entry, if is_within { u64::MAX } else { clock_ms });
+            let applied =
+                entries.into_iter().map(each).find(|it| !matches!(it, Ok(true))).unwrap_or(Ok(true));
+            let applied = applied.and_then(|all| Ok(replay.collect_if_due().map(|()| all)?));
+            (matches!(applied, Ok(_) | Err(Error::Gap(_) | Error::Refused(_))).then_some(replay), applied)
+        })
+        .await;
+        self.replay = replay;
+        if matches!(applied, Ok(true)) {
+            (self.next_segment, self.is_final) = (head.number + 1, head.is_final);
+            self.until_ms = self.until_ms.max(head.until_ms);
+        }
+        applied
+    }
+}
+
+fn out_of_range(head: &Head, until_ms: u64) -> Error {
+    let periods: Vec<_> = head
+        .periods()
+        .iter()
+        .map(|it| format!("{} to {}", shown_date(*it.start()), shown_date(*it.end())))
+        .collect();
+    let hint = if until_ms > head.until_ms { "; omit --until to restore all of it" } else { "" };
+    Error::Refused(match (periods.is_empty(), &head.gap) {
+        (true, None) => "the archive has nothing to restore yet; check archive.url".to_owned(),
+        (true, Some((_, what))) => format!("the archive has no intact base: {what}"),
+        _ => format!(
+            "{} is not restorable: the archive covers {}{hint}",
+            shown_date(until_ms),
+            periods.join(", ")
+        ),
+    })
+}

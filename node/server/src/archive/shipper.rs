@@ -1,0 +1,221 @@
+//! Uploads the committed log, one numbered segment after the other.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use accounting::{Category, Owner};
+use archive::{Error, Head, OBJECT_BYTES, Result, Tip};
+use bytes::Bytes;
+use cluster::raft::CommittedEntry;
+use crc32c::crc32c;
+use state::{ArchiveCommand, Command, LogIndex};
+use tracing::warn;
+use util::env::{self, Instant};
+
+use super::RETIRED;
+use super::archiver::{Archiver, owner_of};
+
+/// How long housekeeping alone waits. An idle cluster would otherwise upload 86,400 objects a day.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// A larger entry is not decoded to see whether it is housekeeping.
+const HOUSEKEEPING_BYTES_MAX: usize = 4 << 10;
+const FOREIGN: &str =
+    "the archive belongs to another cluster, so this one is not archived; set a new archive.url";
+
+pub(super) struct Shipper<'a> {
+    archiver: &'a Archiver<'a>,
+    /// `None`: it has to be read from the archive.
+    tip: Option<Tip>,
+    next_idle_upload: Instant,
+    /// When the log last had nothing new but housekeeping.
+    idle_ms: u64,
+}
+
+fn is_housekeeping(entry: &Bytes) -> bool {
+    entry.len() <= HOUSEKEEPING_BYTES_MAX
+        && CommittedEntry::decode(entry.clone()).is_ok_and(|entry| {
+            entry.pack.is_none_or(|pack| pack.commands.iter().all(Command::is_housekeeping))
+        })
+}
+
+impl<'a> Shipper<'a> {
+    pub fn new(archiver: &'a Archiver<'a>) -> Self {
+        let (last, now_ms) = (archiver.state().last_report, archiver.date_ms());
+        // The previous leader would have reported a change within a second.
+        let is_recent = Duration::from_millis(now_ms.saturating_sub(last.reported_ms)) < 2 * IDLE_INTERVAL;
+        let idle_ms = last.behind_since_ms.unwrap_or(if is_recent { now_ms } else { 0 });
+        Self { archiver, tip: None, next_idle_upload: env::now(), idle_ms }
+    }
+
+    /// Uploads what this node has applied. After an error or a conflict, the next round starts from the archive's tip: whoever
+    /// of this cluster has written it, it has the same committed entries.
+    pub async fn round(&mut self) -> Result<()> {
+        let Archiver { member, amendments, .. } = self.archiver;
+        let Tip { number, mut head } = match self.tip.take() {
+            Some(tip) => tip,
+            None => self.find_tip().await?,
+        };
+        if number > head.number || head.last_entry.is_none() {
+            let cause = (number > head.number).then(|| format!("segment {number} of the log is damaged"));
+            return self.begin_chain(Head { number, ..head }, cause).await;
+        }
+        // In this order, so that the entries up to the target cover the other three.
+        let (amended, state, now_ms) =
+            (amendments.lock().clone(), self.archiver.state(), self.archiver.date_ms());
+        // Without a lease, another leader may have committed more by now.
+        let is_current = state.is_retired || member.broker.node.may_acknowledge();
+        // The state shows a request before its entry counts as applied.
+        let target = member.raft.applied_index().max(state.requested_at);
+        let mut may_wait = amended.base.is_none()
+            && amended.damage.is_empty()
+            && (state.is_retired, state.reset_ms.max(head.reset_ms)) == (head.is_final, head.reset_ms)
+            && (head.is_final || !is_current || env::now() < self.next_idle_upload)
+            // An erasure pass waits for the archive before it purges the log.
+            && member.raft.pending_erasures() == 0;
+        loop {
+            let Some((last, entries)) = self.entries_after(&head, target).await? else {
+                return self.break_chain(head, target).await;
+            };
+            let is_complete = last.0 == target;
+            if std::mem::take(&mut may_wait) && is_complete && entries.iter().all(is_housekeeping) {
+                if is_current && head.current_base().is_some() {
+                    self.idle_ms = now_ms;
+                    self.archiver.report(|report| report.behind_since_ms = None);
+                }
+                self.tip = Some(Tip { number, head });
+                return Ok(());
+            }
+            self.archiver.report(|report| _ = report.behind_since_ms.get_or_insert(self.idle_ms));
+            (head.number, head.last_entry) = (head.number + 1, Some(last));
+            if is_complete {
+                head.until_ms = if is_current { now_ms } else { head.until_ms };
+                head.is_final = state.is_retired;
+                head.reset_ms = head.reset_ms.max(state.reset_ms);
+                amended.damage.iter().for_each(|damage| head.note_damage(damage, now_ms));
+            }
+            head.extend_current_base();
+            amended.base.iter().filter(|_| is_complete).for_each(|base| head.add_base(base));
+            if !self.append(&mut head, entries).await? {
+                return Ok(());
+            }
+            if is_complete {
+                self.next_idle_upload = env::now() + if is_current { IDLE_INTERVAL } else { Duration::ZERO };
+                let mut waiting = amendments.lock();
+                waiting.base.take_if(|_| amended.base.is_some());
+                waiting.damage.retain(|damage| amended.damage.iter().all(|done| done.base != damage.base));
+                self.tip = Some(Tip { number: head.number, head });
+                return Ok(());
+            }
+        }
+    }
+
+    async fn find_tip(&mut self) -> Result<Tip> {
+        let Archiver { member, archive, .. } = self.archiver;
+        self.archiver.report(|report| {
+            report.behind_since_ms =
+                report.behind_since_ms.or(report.periods.last().map(|last| self.idle_ms.max(*last.end())));
+        });
+        let (mut tip, owner) = (archive.tip().await?, owner_of(member));
+        if tip.head.number == 0 {
+            tip.head.owner.clone_from(&owner);
+        }
+        if tip.head.owner != owner {
+            *self.archiver.head.lock() = None;
+            self.archiver.report(|report| report.periods.clear());
+            let is_replaced = tip.head.fences.values().any(|former| *former == owner);
+            if is_replaced && !self.archiver.state().is_retired {
+                // The next round repeats it if it fails.
+                let _ = member.broker.node.log.change_archive(ArchiveCommand::Retire).await;
+            }
+            return Err(Error::Refused(if is_replaced { RETIRED } else { FOREIGN }.to_owned()));
+        }
+        self.publish(&tip.head);
+        archive.probe().await?;
+        Ok(tip)
+    }
+
+    async fn read(&self, range: RangeInclusive<LogIndex>) -> Result<Vec<Bytes>> {
+        if range.is_empty() {
+            return Ok(Vec::new());
+        }
+        let log = self.archiver.member.raft.committed_log().clone();
+        Ok(env::blocking(move || log.read(range, OBJECT_BYTES)).await?)
+    }
+
+    /// The entries of the next segment, and its [`Head::last_entry`]. `None`: this node's log does not continue the chain.
+    async fn entries_after(&self, head: &Head, target: LogIndex) -> Result<Option<((u64, u32), Vec<Bytes>)>> {
+        let Some((index, checksum)) = head.last_entry.filter(|(index, _)| *index <= target) else {
+            return Ok(None);
+        };
+        let entries = self.read(index + 1..=target).await?;
+        // Read second, so that a purge in between is noticed.
+        let is_continued =
+            self.read(index..=index).await?.first().is_some_and(|entry| crc32c(entry) == checksum);
+        let last = (index + entries.len() as u64, entries.last().map_or(checksum, |entry| crc32c(entry)));
+        Ok(is_continued.then_some((last, entries)))
+    }
+
+    async fn break_chain(&mut self, head: Head, target: LogIndex) -> Result<()> {
+        // A stale or lagging leader must not take the work of its successor for a divergence.
+        let member = self.archiver.member;
+        if !member.broker.node.log.barrier().await {
+            return Err(Error::Refused("the leader's log does not continue the archive".to_owned()));
+        }
+        let index = head.last_entry.map_or(0, |(index, _)| index);
+        if (target + 1..=member.raft.applied_index()).contains(&index) {
+            return Ok(());
+        }
+        let cause =
+            format!("the Raft log after entry {index} was purged or rolled back before it was uploaded");
+        self.begin_chain(head, Some(cause)).await
+    }
+
+    /// Nothing in the new chain is restorable until it has a base.
+    async fn begin_chain(&mut self, before: Head, cause: Option<String>) -> Result<()> {
+        let (now_ms, index) = (self.archiver.date_ms(), self.archiver.member.raft.applied_index());
+        let Some(entry) = self.read(index..=index).await?.pop() else { return Ok(()) };
+        let mut head = Head {
+            number: before.number + 1,
+            chain: before.number + 1,
+            last_entry: Some((index, crc32c(&entry))),
+            until_ms: now_ms,
+            gap: cause.clone().map(|cause| (now_ms, cause)).or(before.gap),
+            ..before
+        };
+        if self.append(&mut head, Vec::new()).await? {
+            cause.inspect(|cause| warn!("the archive has a gap, and needs a new base: {cause}"));
+            self.tip = Some(Tip { number: head.number, head });
+        }
+        Ok(())
+    }
+
+    async fn append(&mut self, head: &mut Head, entries: Vec<Bytes>) -> Result<bool> {
+        let broker = &self.archiver.member.broker;
+        let bytes: u64 = entries.iter().map(|entry| entry.len() as u64).sum();
+        let mut memory = broker.node.memory.reservation(Category::Log, &Owner::Node);
+        memory.resize(bytes);
+        head.log_bytes += bytes;
+        if broker.node.is_clock_known() {
+            head.clock_offset_ms =
+                self.archiver.date_ms().wrapping_sub(broker.clock().now_ms()).cast_signed();
+        }
+        head.expire(self.archiver.cutoff_ms());
+        if !self.archiver.archive.append(head, entries).await? {
+            // It may be a promotion, and whatever this cluster acknowledges until it retires is lost to its successor.
+            self.tip = Some(self.find_tip().await?);
+            return Ok(false);
+        }
+        self.publish(head);
+        Ok(true)
+    }
+
+    fn publish(&self, head: &Head) {
+        *self.archiver.head.lock() = Some(head.clone());
+        let idle_ms = head.current_base().map_or(0, |_| self.idle_ms);
+        self.archiver.report(|report| {
+            report.index = head.last_entry.map_or(0, |(index, _)| index);
+            (report.periods, report.bytes, report.gap) = (head.periods(), head.bytes(), head.gap.clone());
+            report.behind_since_ms = report.periods.last().map(|last| idle_ms.max(*last.end()));
+        });
+    }
+}

@@ -1,0 +1,217 @@
+//! A node outside any cluster that replays an archive, and founds a cluster with the result.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::{Archive, Error, Result};
+use backlog::Compaction;
+use cluster::peer::ClusterId;
+use parking_lot::Mutex;
+use serde_json::{Map, Value};
+use state::State;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
+use util::env;
+
+use super::follower::Follower;
+use super::{Replay, shown_date};
+use crate::Node;
+use crate::restore::check_budget;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// Only a listing tells a deleted segment from one that is yet to come, and it costs as much as a dozen reads.
+const POLLS_PER_LISTING: u32 = 30;
+
+#[derive(Clone, Debug, Default)]
+pub struct StandbyProgress {
+    /// `None`: it has no base yet.
+    pub until_ms: Option<u64>,
+    pub error: Option<String>,
+}
+
+pub struct Standby {
+    archive: Archive,
+    follower: tokio::sync::Mutex<Follower>,
+    progress: Mutex<StandbyProgress>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    pub until_ms: Option<u64>,
+    /// Takes the archive over, which retires its cluster. Otherwise it is a drill, and flows are paused.
+    pub promotes: bool,
+    /// Settles for what precedes a gap, or for what was replayed before the archive became unavailable.
+    pub force: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Restored {
+    pub until_ms: u64,
+    /// It has the whole log of a cluster that has handed over.
+    pub is_lossless: bool,
+    /// What `force` has overridden.
+    pub warnings: Vec<String>,
+}
+
+impl Standby {
+    pub(crate) fn new(archive: Archive, dir: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            follower: Follower::new(archive.clone(), dir).into(),
+            archive,
+            progress: Mutex::default(),
+        })
+    }
+
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    pub fn progress(&self) -> StandbyProgress {
+        self.progress.lock().clone()
+    }
+
+    /// Follows the archive while the node is a standby, and then deletes what is left of that.
+    pub(crate) async fn follow(self: Arc<Self>, node: Arc<Node>) {
+        let mut polls = 0;
+        while node.is_standby() && !node.lifecycle().is_stopping() {
+            let mut follower = self.follower.lock().await;
+            let began = env::now();
+            polls = (polls + 1) % POLLS_PER_LISTING;
+            let result = if node.formation.is_forming() {
+                Ok(false)
+            } else if follower.replay.is_none() || polls == 0 || self.progress().error.is_some() {
+                follower.catch_up(None).await.map(|()| false)
+            } else {
+                follower.poll().await
+            };
+            let until_ms = follower.replay.as_ref().map(|_| follower.until_ms);
+            drop(follower);
+            let error = result.as_ref().err().map(ToString::to_string);
+            if error.is_some() && error != self.progress().error {
+                warn!(error, "the standby cannot follow the archive; retrying");
+            }
+            *self.progress.lock() = StandbyProgress { until_ms, error };
+            if !matches!(result, Ok(true)) {
+                // Backs off in proportion to a download that was in vain.
+                let wasted = if until_ms.is_none() { env::now() - began } else { Duration::ZERO };
+                tokio::time::sleep((4 * wasted).clamp(POLL_INTERVAL, BACKOFF_MAX)).await;
+            }
+        }
+        if let Err(error) = self.follower.lock().await.clear().await {
+            warn!(%error, "cannot delete the standby's copy of the messages");
+        }
+    }
+}
+
+/// A request to found a cluster from the archive.
+pub struct Restore {
+    pub standby: Arc<Standby>,
+    pub options: RestoreOptions,
+    pub restored: oneshot::Sender<Restored>,
+}
+
+impl Restore {
+    /// Returns the first state of the new cluster and its ancestor, and moves its messages to `dir`.
+    pub(crate) async fn run(self, dir: PathBuf, budget_bytes: u64) -> Result<(State, Option<ClusterId>)> {
+        let (RestoreOptions { until_ms, promotes, .. }, mut warnings) = (self.options, Vec::new());
+        let mut follower = self.standby.follower.lock().await;
+        let caught_up = follower.catch_up(until_ms).await;
+        // Only at the end of the archive: a successor may have continued after the handover.
+        let is_lossless =
+            self.tolerate(caught_up, &follower, &mut warnings)? && until_ms.is_none() && follower.is_final;
+
+        // Whatever can refuse the restore comes before the fence, which stops the old cluster.
+        let mut replay = take_replay(&mut follower)?;
+        follower.replay =
+            Some(env::blocking(move || check(&mut replay, budget_bytes).map(|()| replay)).await?);
+        let mut owner = promotes.then(|| format!("{:016x}{:016x}", env::random_u64(), env::random_u64()));
+        if let Some(name) = &owner {
+            let fenced = self.standby.archive.take_over(name).await;
+            if !self.tolerate(fenced, &follower, &mut warnings)? {
+                warnings.push("the old cluster is not fenced: stop it, and set a new archive.url".to_owned());
+                owner = None;
+            } else if until_ms.is_none() && !is_lossless {
+                let rest = follower.catch_up(None).await;
+                self.tolerate(rest, &follower, &mut warnings)?;
+            }
+        }
+
+        warnings.dedup();
+        let restored = Restored { until_ms: follower.until_ms, is_lossless, warnings };
+        info!(warnings = ?restored.warnings, "restored the archive up to {}", shown_date(restored.until_ms));
+        let away_ms = env::wall_ms().saturating_sub(restored.until_ms);
+        let date_ms = restored.until_ms + away_ms;
+        let (Replay { mut state, messages, cluster, .. }, staged) =
+            (take_replay(&mut follower)?, follower.dir.clone());
+        let _ = self.restored.send(restored);
+        env::blocking(move || {
+            // First, because wills may go to streams.
+            if !(is_lossless && promotes) {
+                state.skip_stream_offsets(date_ms);
+            }
+            if !promotes {
+                state.rewrite_flows(paused);
+            }
+            state.prepare_for_new_cluster(away_ms).into_iter().for_each(|will| messages.append(will));
+            if let Some(owner) = owner {
+                state.set_archive_owner(owner);
+            }
+            messages.flush()?;
+            messages.close();
+            move_durably(&staged, &dir)?;
+            Ok((state, cluster))
+        })
+        .await
+    }
+
+    /// Returns false for an error that `force` overrides.
+    fn tolerate(&self, result: Result<()>, follower: &Follower, warnings: &mut Vec<String>) -> Result<bool> {
+        let Err(error) = result else { return Ok(true) };
+        let is_usable =
+            follower.replay.is_some() && (self.options.until_ms.is_none() || matches!(error, Error::Gap(_)));
+        match (is_usable, self.options.force) {
+            (false, _) => Err(error),
+            (true, false) => Err(Error::Refused(format!(
+                "{error}; --force continues with the state of {}",
+                shown_date(follower.until_ms)
+            ))),
+            (true, true) => {
+                warnings.push(error.to_string());
+                Ok(false)
+            }
+        }
+    }
+}
+
+fn take_replay(follower: &mut Follower) -> io::Result<Replay> {
+    follower.replay.take().ok_or_else(|| io::Error::other("no base is loaded"))
+}
+
+fn check(replay: &mut Replay, budget_bytes: u64) -> io::Result<()> {
+    if check_budget(&replay.messages, budget_bytes).is_err() {
+        replay.collect(Compaction::Thorough)?;
+    }
+    match replay.messages.missing(&replay.state.freeze().needed())?.records() {
+        0 => check_budget(&replay.messages, budget_bytes),
+        count => Err(io::Error::other(format!(
+            "{count} replayed messages are unreadable; check this node's disk, and retry"
+        ))),
+    }
+}
+
+/// A definition that is not JSON does not run either.
+fn paused(definition: &str) -> String {
+    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(definition) else {
+        return definition.to_owned();
+    };
+    fields.insert("paused".to_owned(), true.into());
+    Value::Object(fields).to_string()
+}
+
+fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)?;
+    std::fs::File::open(to.parent().unwrap_or(to))?.sync_all()
+}
