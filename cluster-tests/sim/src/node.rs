@@ -69,6 +69,7 @@ pub struct Machine {
     sync: MemorySync,
     consensus: NodeConfig,
     runs_flow: bool,
+    pub is_archived: bool,
     has_users: bool,
     serves_api: bool,
     /// It may be a member.
@@ -110,6 +111,7 @@ impl Machine {
             sync: MemorySync::After(Duration::from_millis(sync_ms)),
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
             runs_flow: scenario.flow,
+            is_archived: scenario.archive,
             has_users: scenario.users,
             serves_api: scenario.users || scenario.api_keys || scenario.impairments,
             admitted: AtomicBool::new(number <= FOUNDERS),
@@ -316,6 +318,12 @@ impl Machine {
             }
         }
         member.start_epoch();
+        if self.is_archived {
+            // Short enough for several bases and their expiry in one run.
+            let config =
+                config::ArchiveConfig { retention_s: 10, verify_interval_s: 3, ..Default::default() };
+            tokio::spawn(raft::scoped(server::archive::run(member.clone(), world.archive(), config)));
+        }
         member.broker.node.epoch_begun().await;
         member.broker.backlogs.repair.settled(drop).await;
         member.feature_level_agreed(|_| {}).await;

@@ -14,6 +14,7 @@ const COPIES_STREAM: u64 = 2002;
 const BUDGETS_STREAM: u64 = 2003;
 const TENANTS_STREAM: u64 = 2004;
 const FENCING_STREAM: u64 = 2005;
+const ARCHIVE_STREAM: u64 = 2006;
 
 /// The limits of every node in a seed with greedy clients. They reach both within seconds.
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +147,8 @@ pub struct Scenario {
     pub greedy: Option<Budgets>,
     /// Two tenants, one of them at its quotas.
     pub tenants: bool,
+    /// The cluster is archived.
+    pub archive: bool,
     /// Replicated users whose credentials change, and their clients.
     pub users: bool,
     /// API keys that are revoked, and programs that use them.
@@ -223,6 +226,7 @@ impl Scenario {
             file_bytes: rng.pick(&[1 << 10, 4 << 10]),
             queue_memory_bytes: rng.pick(&[u64::MAX, u64::MAX, 16 << 10, 1 << 10]),
             greedy: Budgets::draw(seed),
+            archive: Rng::new(seed, ARCHIVE_STREAM).chance(40),
             tenants: Rng::new(seed, TENANTS_STREAM).chance(35),
             users: fencing.chance(35),
             api_keys: fencing.chance(45),

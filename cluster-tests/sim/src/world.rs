@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster::raft::Change;
+use server::archive::{Archive, MemoryStore};
 use state::{Epoch, NodeId};
 
 use super::actors::cast::WORK_QUEUE;
@@ -22,6 +23,7 @@ struct Inner {
     wishes: Mutex<ChangeRequests>,
     /// The number of the machine that has founded the present cluster.
     founder: AtomicUsize,
+    bucket: Mutex<MemoryStore>,
 }
 
 #[derive(Default)]
@@ -70,6 +72,7 @@ impl World {
             machines,
             seen: Mutex::new(seen),
             wishes: Mutex::default(),
+            bucket: Mutex::default(),
             founder: AtomicUsize::new(1),
         }))
     }
@@ -92,6 +95,11 @@ impl World {
         self.0.machines.iter().filter(|m| m.is_admitted() && !m.is_gone())
     }
 
+    /// That of the present cluster.
+    pub fn archive(&self) -> Archive {
+        Archive::in_memory(self.0.bucket.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
     pub fn founder(&self) -> usize {
         self.0.founder.load(Ordering::Relaxed)
     }
@@ -99,6 +107,7 @@ impl World {
     /// Has all other members join the new cluster of `founder`.
     pub fn refound(&self, founder: usize) {
         self.0.founder.store(founder, Ordering::Relaxed);
+        *self.0.bucket.lock().unwrap_or_else(PoisonError::into_inner) = MemoryStore::default();
         let others = self.members().filter(|machine| machine.number != founder);
         self.wishes().open = others.map(|machine| (Change::Add(machine.as_peer()), usize::MAX)).collect();
     }

@@ -7,7 +7,7 @@
 //! Seen to fail when the log is never purged (raft/compaction.rs): seeds 1 and 5; when
 //! `push` (state/queues/queue.rs) drops nothing: seed 18.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use session::Limits;
 use state::ConsumerId;
@@ -21,6 +21,8 @@ use crate::world::World;
 
 /// Entries that may be added while a snapshot is written and the log is purged.
 const PURGE_LAG: u64 = 1_000;
+/// A node retains the log for the archive, and looks up its progress once a second.
+const ARCHIVE_LAG_MS: u64 = 2_000;
 /// Time without faults in which a stored backlog must be trimmed, milliseconds.
 const TRIM_MS: u64 = 5_000;
 
@@ -32,6 +34,8 @@ pub struct Bounds {
     untrimmed: BTreeMap<(usize, String), (usize, u64)>,
     /// By node: the last entry that it applied while its disk was full or hung, or while it retained log for a follower.
     applied_while_full: BTreeMap<usize, u64>,
+    /// By node: recent times, and the last archived entry that it knew then.
+    archived: BTreeMap<usize, VecDeque<(u64, u64)>>,
     has_faults: bool,
 }
 
@@ -48,7 +52,13 @@ impl Bounds {
         } else if machine.volume().is_full() || member.raft.has_catch_ups() {
             *excused = applied.max(*excused);
         }
-        let kept = applied.saturating_sub(status.purged.unwrap_or(0).max(*excused));
+        let reports = self.archived.entry(machine.number).or_default();
+        reports.push_back((now_ms(), member.broker.state().cluster().archive().last_report.index));
+        while reports.get(1).is_some_and(|(at_ms, _)| at_ms + ARCHIVE_LAG_MS <= now_ms()) {
+            reports.pop_front();
+        }
+        let purgeable = if machine.is_archived { reports[0].1.min(applied) } else { applied };
+        let kept = purgeable.saturating_sub(status.purged.unwrap_or(0).max(*excused));
         let most = config.snapshot_every + config.keep_log + PURGE_LAG;
         (kept > most)
             .then(|| format!("bounds: {} keeps {kept} entries, and not {most}: {status:?}", machine.host()))

@@ -27,6 +27,7 @@ mod presence;
 mod punctual;
 mod queue_copy;
 mod released;
+mod restorable;
 mod retained;
 mod routes_equal;
 mod sessions_kept;
@@ -116,6 +117,9 @@ impl Invariants {
             if sinks.is_ordered {
                 all.push(Box::new(key_order::KeyOrder::default()));
             }
+        }
+        if scenario.archive {
+            all.push(Box::new(restorable::Restorable::default()));
         }
         if let Some(budgets) = scenario.greedy {
             all.push(Box::new(budgets::WithinBudgets::new(budgets)));
