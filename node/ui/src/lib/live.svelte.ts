@@ -51,11 +51,20 @@ export interface Alarm {
   caused_by?: string | null;
 }
 
+export interface ArchiveStatus {
+  state: string;
+  periods: { from_ms: number; until_ms: number }[];
+  lag_ms: number | null;
+  bytes: number;
+  verified_at_ms: number | null;
+}
+
 export interface Snapshot {
   at_ms: number;
   cluster: { sessions: number; retained_messages: number; queued_messages: number };
   nodes: LiveNode[];
   alarms: Alarm[];
+  archive?: ArchiveStatus;
 }
 
 /** One snapshot per second: those that the charts show, and those that their first average needs. */

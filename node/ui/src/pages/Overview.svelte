@@ -3,6 +3,7 @@
   import { live } from '../lib/live.svelte';
   import { Button, Dialog, Page, Panel } from '../lib/ui';
   import Alarms from './overview/Alarms.svelte';
+  import Archive from './overview/Archive.svelte';
   import Charts from './overview/Charts.svelte';
   import Connect from './overview/Connect.svelte';
   import Memory from './overview/Memory.svelte';
@@ -35,6 +36,7 @@
     {/if}
     <Charts {nodes} />
     <Nodes {nodes} kept={live.now.cluster} />
+    {#if live.now.archive}<Archive archive={live.now.archive} />{/if}
     <Memory {nodes} />
   {/if}
 </Page>

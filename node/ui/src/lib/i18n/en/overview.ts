@@ -19,6 +19,21 @@ export default {
   manual: 'How to fix this',
   severity: { critical: 'critical', warning: 'warning' },
 
+  archive: {
+    title: 'Archive',
+    state: 'State',
+    states: {
+      starting: 'Starting',
+      archiving: 'Archiving',
+      failing: 'Failing',
+      retired: 'Retired',
+    } as Record<string, string | undefined>,
+    restorable: 'Restorable',
+    lag: 'Lag',
+    verified: 'Last verified',
+    size: 'Size',
+  },
+
   connect: 'Connect a client',
   connectFirst: 'No clients are connected. Connect to any of these URLs:',
   connectText: 'Connect to any of these URLs. Every node serves all topics.',

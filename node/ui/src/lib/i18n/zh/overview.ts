@@ -136,6 +136,11 @@ const texts: typeof en = {
       `${node} 上有 ${value} 条已存储的消息损坏或丢失${subject ? `：${subject}` : ''}`,
       '节点会从其他节点修复：请确保其他节点在线，并检查磁盘；若所有节点都没有副本，请运行 `rookery cluster discard-unreadable`',
     ],
+    archive_failing: () => [
+      '归档失败，最近的变更无法恢复',
+      '客户端不受影响：请用 `rookery archive status` 查看原因，并检查存储桶',
+    ],
+    archive_gap: () => ['归档存在缺口', '归档会自动修复：请用 `rookery archive status` 查看仍可恢复的时段'],
     store_failing: ({ node }) => [
       `${node} 的消息存储发生 I/O 错误`,
       '错误见节点的日志：请检查磁盘空间、文件权限和磁盘；修复后节点会自动恢复，无需重启',
@@ -169,6 +174,16 @@ const texts: typeof en = {
   alarmNodes: (nodes) => `节点：${nodes.join('、')}`,
   manual: '处理方法（英文）',
   severity: { critical: '严重', warning: '警告' },
+
+  archive: {
+    title: '归档',
+    state: '状态',
+    states: { starting: '正在启动', archiving: '正在归档', failing: '归档失败', retired: '已退役' },
+    restorable: '可恢复时段',
+    lag: '延迟',
+    verified: '上次校验',
+    size: '大小',
+  },
 
   connect: '连接客户端',
   connectFirst: '暂无客户端连接。可使用以下任一地址接入：',
