@@ -239,6 +239,27 @@ tests:
             exp_annotations:
               summary: "The message store of n1 has I/O errors. Its log names the error: check free space, file permissions and the disk. It recovers without a restart."
 
+  - name: the archive fails and has a gap
+    interval: 15s
+    input_series:
+      - series: rookery_archive_failing{job="a", instance="n1"}
+        values: 1x40
+      - series: rookery_archive_gap{job="a", instance="n1"}
+        values: 1x40
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RookeryArchiveFailing
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: "Archiving or following fails on n1, so recent changes could not be restored. See `rookery archive status`."
+      - eval_time: 2m
+        alertname: RookeryArchiveGap
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: warning}
+            exp_annotations:
+              summary: "n1 reports a gap in the archive. `rookery archive status` shows what can still be restored."
+
   - name: the authentication service does not answer one node and rarely fails another
     interval: 15s
     input_series:

@@ -173,6 +173,13 @@ persistence:
 # the data on each remaining volume is.
 recover: ""
 
+archive:
+  # Archive the cluster continuously to this s3://BUCKET/PREFIX. Empty: disabled.
+  url: ""
+  # The Secret with the bucket's access-key-id and secret-access-key, and optionally its endpoint and region. Empty: the
+  # release's name with the suffix -archive.
+  existingSecret: ""
+
 backup:
   # Scheduled backups, as file name and cron expression (UTC), such as {hour: "0 * * * *", night:
   # "30 2 * * *"}. Empty: none.

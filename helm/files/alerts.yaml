@@ -142,6 +142,20 @@ groups:
           severity: critical
         annotations:
           summary: "The message store of {{ $labels.instance }} has I/O errors. Its log names the error: check free space, file permissions and the disk. It recovers without a restart."
+      - alert: RookeryArchiveFailing
+        expr: rookery_archive_failing > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Archiving or following fails on {{ $labels.instance }}, so recent changes could not be restored. See `rookery archive status`."
+      - alert: RookeryArchiveGap
+        expr: rookery_archive_gap > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports a gap in the archive. `rookery archive status` shows what can still be restored."
       - alert: RookeryForwardsRefused
         expr: sum by (job, instance) (rate(rookery_forwards_refused_total[5m])) > 0
         for: 5m

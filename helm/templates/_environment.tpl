@@ -65,6 +65,18 @@
 - name: ROOKERY__CLUSTER__WAIT_FOR_RESTORE
   value: "true"
 {{- end }}
+{{- with (.Values.archive | default dict).url }}
+- name: ROOKERY__ARCHIVE__URL
+  value: {{ quote . }}
+{{- range list "access-key-id" "secret-access-key" "endpoint" "region" }}
+- name: ROOKERY__ARCHIVE__{{ . | replace "-" "_" | upper }}
+  valueFrom:
+    secretKeyRef:
+      name: {{ $.Values.archive.existingSecret | default (printf "%s-archive" $name) }}
+      key: {{ . }}
+      optional: true
+{{- end }}
+{{- end }}
 - name: ROOKERY__CLUSTER__JOIN_SECRET_FILE
   value: /run/secrets/rookery/join-secret
 - name: ROOKERY__API__BIND
