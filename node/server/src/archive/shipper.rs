@@ -47,8 +47,8 @@ impl<'a> Shipper<'a> {
         Self { archiver, tip: None, next_idle_upload: env::now(), idle_ms }
     }
 
-    /// Uploads what this node has applied. After an error or a conflict, the next round starts from the archive's tip: whoever
-    /// of this cluster has written it, it has the same committed entries.
+    /// Uploads the log up to the applied index. After an error or a conflict, the next round resumes from the archive's
+    /// tip. This is safe even if another leader wrote it, because committed entries are identical on all nodes.
     pub async fn round(&mut self) -> Result<()> {
         let Archiver { member, amendments, .. } = self.archiver;
         let Tip { number, mut head } = match self.tip.take() {
