@@ -35,7 +35,7 @@ pub async fn run(args: DevArgs, format: Format) -> Result<(), Failure> {
     warnings.extend(settings::ignored_variables(&wished));
     let stop = stop_signal()?;
     let folder = Folder::open(args.data_dir.as_deref())?;
-    let ports = ports::plan(&args, &folder.remembered_ports())?;
+    let (ports, _reservation) = ports::plan(&args, &folder.remembered_ports())?;
     folder.remember_ports(&ports)?;
     let (exits, exited) = mpsc::unbounded_channel();
     let nodes = ports.into_iter().map(Node::new).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 
 use serde::{Deserialize, Serialize};
 use util::env;
@@ -24,12 +24,17 @@ pub struct Ports {
     pub peer: u16,
 }
 
+/// Keeps other `rookery dev` processes from picking the same free ports, which stay unbound until a node has started. A
+/// UDP socket with the port's number serves as an advisory lock.
+#[derive(Debug, Default)]
+pub struct Reservation(Vec<UdpSocket>);
+
 /// Node i listens on each base port + i - 1. A base of 0 takes any free ports, those of an
 /// earlier run on the same data (`remembered`) if they are still free.
 ///
 /// # Errors
 /// Ports that overlap, do not exist, or are in use: all of them in one message.
-pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<Vec<Ports>, Failure> {
+pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<(Vec<Ports>, Reservation), Failure> {
     let bases =
         [args.mqtt_port, args.ws_port, args.api_port, args.peer_port].into_iter().filter(|base| *base != 0);
     let requested = bases.flat_map(|base| (0..args.nodes).filter_map(move |index| base.checked_add(index)));
@@ -60,8 +65,7 @@ pub fn plan(args: &DevArgs, remembered: &[Ports]) -> Result<Vec<Ports>, Failure>
             name,
         });
     }
-    taken.finish()?;
-    Ok(nodes)
+    Ok((nodes, taken.finish()?))
 }
 
 /// Ports that were assigned. They are kept open until all are assigned, so that none is assigned twice.
@@ -71,6 +75,7 @@ struct Taken {
     requested: HashSet<u16>,
     owners: HashMap<u16, String>,
     held: Vec<TcpListener>,
+    reservation: Reservation,
     in_use: Vec<String>,
 }
 
@@ -104,7 +109,11 @@ impl Taken {
             if self.owners.contains_key(&port) || self.requested.contains(&port) {
                 continue;
             }
-            if let Ok(listener) = TcpListener::bind((host, port)) {
+            // The lock comes first: probing another process's port could make its node fail to bind.
+            if let Ok(lock) = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))
+                && let Ok(listener) = TcpListener::bind((host, port))
+            {
+                self.reservation.0.push(lock);
                 self.held.push(listener);
                 self.owners.insert(port, label);
                 return Ok(port);
@@ -113,9 +122,9 @@ impl Taken {
         Err(Failure::new(Exit::Error, "there is no free port"))
     }
 
-    fn finish(self) -> Result<(), Failure> {
+    fn finish(self) -> Result<Reservation, Failure> {
         if self.in_use.is_empty() {
-            return Ok(());
+            return Ok(self.reservation);
         }
         let message = format!(
             "in use: port {}; choose others with --mqtt-port, --ws-port, --api-port and --peer-port (0: any free ones)",
@@ -156,7 +165,7 @@ mod tests {
             base + 6,
             base + 9
         );
-        let nodes = plan(&args(&line), &[]).expect("free");
+        let nodes = plan(&args(&line), &[]).expect("free").0;
         let last =
             Ports { name: "n3".to_owned(), mqtt: base + 2, ws: base + 5, api: base + 8, peer: base + 11 };
         assert_eq!((nodes.len(), &nodes[2]), (3, &last));
@@ -165,12 +174,22 @@ mod tests {
     #[test]
     fn base_zero_takes_free_ports_and_an_earlier_runs_ports_again() {
         let line = "--nodes 2 --mqtt-port 0 --ws-port 0 --api-port 0 --peer-port 0";
-        let nodes = plan(&args(line), &[]).expect("free");
+        let nodes = plan(&args(line), &[]).expect("free").0;
         let mut ports: Vec<u16> = nodes.iter().flat_map(|n| [n.mqtt, n.ws, n.api, n.peer]).collect();
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 8);
-        assert_eq!(plan(&args(line), &nodes).expect("still free"), nodes);
+        assert_eq!(plan(&args(line), &nodes).expect("still free").0, nodes);
+    }
+
+    #[test]
+    fn concurrent_clusters_never_get_the_same_free_port() {
+        let args = args("--nodes 2 --mqtt-port 0 --ws-port 0 --api-port 0 --peer-port 0");
+        let (first, _reservation) = plan(&args, &[]).expect("free");
+        let (second, _) = plan(&args, &first).expect("free");
+        let ports: HashSet<u16> =
+            first.iter().chain(&second).flat_map(|n| [n.mqtt, n.ws, n.api, n.peer]).collect();
+        assert_eq!(ports.len(), 16);
     }
 
     #[test]
@@ -180,7 +199,7 @@ mod tests {
             [Ports { name: "n1".to_owned(), mqtt: base, ws: base + 1, api: base + 2, peer: base + 3 }];
         let _in_use = TcpListener::bind((Ipv4Addr::LOCALHOST, base + 3)).expect("free");
         let line = format!("--nodes 1 --mqtt-port 0 --ws-port {base} --api-port 0 --peer-port 0");
-        let node = plan(&args(&line), &earlier).expect("planned").remove(0);
+        let node = plan(&args(&line), &earlier).expect("planned").0.remove(0);
         assert_eq!((node.ws, node.api), (base, base + 2));
         assert!(FREE_RANGE.contains(&node.mqtt) && FREE_RANGE.contains(&node.peer), "{node:?}");
     }
