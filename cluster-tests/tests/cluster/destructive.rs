@@ -97,6 +97,8 @@ const CASES: &[Case] = &[
         route: Some(("purgeDeadLetters", "DELETE queues/flow%3af/dead-letters", "", ADMIN)) },
     Case { target: FlowDeadLetters, command: None,
         route: Some(("purgeDeadLetter", "DELETE queues/flow:f/dead-letters/{id}", "", ADMIN)) },
+    Case { target: Session, command: Some(("clients purge", "away", "queued messages (3)")),
+        route: Some(("purgeClientQueue", "DELETE clients/away/queue", "", OPERATOR)) },
     Case { target: Session, command: Some(("clients kick", "away", "queued messages (3)")),
         route: Some(("kickClient", "DELETE clients/away", "", OPERATOR)) },
     Case { target: Session, command: Some(("clients kick", "--like away", "queued messages (3)")),

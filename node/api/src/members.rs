@@ -71,6 +71,19 @@ impl Names {
     }
 }
 
+/// Refuses a feature until a rolling upgrade has made it available.
+pub(super) fn require_upgrade(
+    member: &Member,
+    is_available: fn(&state::Cluster) -> bool,
+    feature: &str,
+) -> Result<(), ApiError> {
+    if is_available(member.broker.state().cluster()) {
+        return Ok(());
+    }
+    let what = format!("{feature} requires all nodes to run this release: finish the upgrade first");
+    Err(ApiError::new(ErrorKind::Conflict, what))
+}
+
 /// Waits until a change is committed, up to a timeout.
 pub(super) async fn wait_committed<T, E: Into<ApiError>>(
     change: impl Future<Output = Result<T, E>>,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::clients::{ClientEventInfo, ClientFilter, ClientInfo, ClientPage, KickRequest, Kicked, QueuedInfo};
+use api::messages::Purged;
 use api::presubscriptions::{SubscribeRequest, Subscribed, SubscriptionRequest};
 use api::subscriptions::SubscriptionInfo;
 use schemars::JsonSchema;
@@ -49,6 +50,16 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
             let path = format!("{}/queue?", path(&client));
             let listing = list::<QueuedInfo>(&Api::new(api.api), &path, limit).await?;
             out::show(format, &listing.items, |messages| queue_table(messages))
+        }
+        ClientsCommand::Purge { api, client, yes } => {
+            let (api, name) = (Api::new(api.api), out::printable(&client));
+            if out::will_prompt(yes) {
+                let queued = api.get::<ClientInfo>(&path(&client)).await?.queued;
+                out::confirm(&format!("Discard the queued messages ({queued}) of {name}?"), yes)?;
+            }
+            let purged: Purged = api.delete(&format!("{}/queue", path(&client))).await?;
+            out::say(&format!("messages discarded from the queue of {name}: {}", purged.purged));
+            out::done(format, &purged)
         }
         ClientsCommand::Subscribe { api, client, subscriptions, session_expiry } => {
             let seconds = |time: Duration| u32::try_from(time.as_secs().max(1)).unwrap_or(u32::MAX);

@@ -86,6 +86,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("clients ls", document::<Vec<ClientInfo>>()),
     ("clients show", document::<super::clients::ClientDetails>()),
     ("clients queue", document::<Vec<QueuedInfo>>()),
+    ("clients purge", document::<Purged>()),
     ("clients subscribe", document::<Vec<SubscribedFilter>>()),
     ("clients unsubscribe", document::<out::Removed<Vec<String>>>()),
     ("clients kick", document::<clients::Ended>()),

@@ -223,6 +223,10 @@ pub enum Command {
     Spill {
         clients: Vec<Arc<str>>,
     },
+    /// Discards the messages that are queued for a persistent session, and counts them.
+    PurgeSession {
+        client: Arc<str>,
+    },
     Archive(crate::ArchiveCommand),
     /// Adds messages to one stream or work queue without publishing them, as many as it has room for.
     Append {

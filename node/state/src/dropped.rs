@@ -28,7 +28,7 @@ pub enum DropReason {
     Disconnected,
     /// The log or the stream to another node had no room for a publish at QoS 0.
     Overloaded,
-    /// An operator purged or removed a work queue, or its dead letters, or a queued message was erased from its stream.
+    /// An operator purged a session, a work queue or its dead letters, or a queued message was erased from its stream.
     Purged,
     /// No node could read the stored message, and an operator discarded it.
     Unreadable,
@@ -81,7 +81,7 @@ impl DropReason {
             Self::NoMember => "no member of the shared subscription was available",
             Self::Disconnected => "the subscriber disconnected",
             Self::Overloaded => "the cluster had no capacity for a QoS 0 publish",
-            Self::Purged => "the message was purged from its stream or work queue",
+            Self::Purged => "the message was purged from its stream or queue",
             Self::Unreadable => "an operator discarded the message as unreadable",
         }
     }

@@ -254,6 +254,10 @@ fn clients() -> Vec<Route> {
         get(OPERATOR, "/api/v1/clients/{id}/queue", clients::queue::list)
             .for_tenants()
             .named("listClientQueue", "List messages queued for a client"),
+        delete(OPERATOR, "/api/v1/clients/{id}/queue", clients::queue::purge)
+            .for_tenants()
+            .named("purgeClientQueue", "Discard the messages queued for a persistent session")
+            .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/users/{name}/presence", clients::presence::show)
             .for_tenants()
             .named("getUserPresence", "Get a user's online status and connected clients"),

@@ -134,6 +134,15 @@ impl DisconnectHandler {
         self.node.log.change(Command::Claim(claim)).await
     }
 
+    /// Discards a persistent session's queue, and returns the number of messages.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn purge_session(&self, client: &str) -> Result<u64, ChangeFailed> {
+        let outcome = self.node.log.outcome_of(Command::PurgeSession { client: client.into() }).await?;
+        Ok(if let state::Outcome::Counted(count) = outcome { count } else { 0 })
+    }
+
     /// Closes a connection of this node that another one has displaced, or that was kicked.
     pub(crate) fn close_replaced(&self, conn: &Arc<Conn>, by: Option<Conflict>) {
         // Connections claim by logging in, so an anonymous claim of a client's id is a kick. Presence says the same.

@@ -40,6 +40,18 @@ pub enum ClientsCommand {
         #[arg(long, default_value_t = 1_000)]
         limit: usize,
     },
+    /// Discard the messages queued for a persistent session, keeping its subscriptions and connection.
+    ///
+    /// Messages of shared subscriptions and streams stay. Those in flight may still arrive, but are not sent again.
+    Purge {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The client ID.
+        client: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Add subscriptions on behalf of a connected or offline client. The client is not notified.
     #[command(after_long_help = "Examples:\n  \
         rookery clients subscribe sensor-7 'config/%c' 'news qos=0'\n  \

@@ -1,10 +1,10 @@
-//! Applies a [`Discard`].
+//! Discards queued messages at an operator's request.
 
 use std::sync::Arc;
 
 use super::backlog::BacklogHandler;
 use crate::backlog::discard::{Discard, Gap};
-use crate::{ConsumerId, DropReason, Dropped, Effect, Outcome};
+use crate::{ConsumerId, DropReason, Dropped, Effect, Outcome, Unchanged};
 
 impl BacklogHandler<'_> {
     /// `Command::Discard`. Counts the messages that it has removed, once per matching subscription.
@@ -31,6 +31,25 @@ impl BacklogHandler<'_> {
         }
         self.queues.feeds.note_release();
         Outcome::Counted(total)
+    }
+
+    /// `Command::PurgeSession`.
+    pub(crate) fn purge_session(&mut self, client: &Arc<str>) -> Outcome {
+        let Some(session) = self.sessions.session_mut(client) else {
+            return Outcome::Unchanged(Unchanged::NotFound);
+        };
+        let is_online = session.owner().is_some();
+        let count = session.queue.purge(is_online, self.queues);
+        if is_online {
+            session.queue.rejoin(&mut self.queues.feeds);
+        }
+        if count > 0 {
+            let (consumer, reason) = (ConsumerId::Session(Arc::clone(client)), DropReason::Purged);
+            self.cx.effects.push(Effect::Dropped(Dropped { consumer, reason, count, topic: None }));
+        }
+        self.queues.feeds.note_release();
+        self.session_advanced(client);
+        Outcome::Counted(count)
     }
 
     fn discard_of_session(&mut self, client: &Arc<str>, gaps: &[Gap]) -> u64 {

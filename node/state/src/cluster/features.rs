@@ -276,6 +276,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A session's queue can be [purged](crate::Command::PurgeSession).
+    #[inline]
+    pub fn can_purge_sessions(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

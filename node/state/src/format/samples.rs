@@ -60,6 +60,7 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("ArchiveReset", Command::Archive(crate::ArchiveCommand::Reset { at_ms: 5 })),
         ("ArchiveRetire", Command::Archive(crate::ArchiveCommand::Retire)),
         ("Append", Command::Append { sink: crate::Sink::Queue("q".into()), messages: vec![message()] }),
+        ("PurgeSession", Command::PurgeSession { client: "c".into() }),
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),

@@ -156,6 +156,7 @@ commands! {
     [55] since V0_3: Disconnecting { client, incarnation, discards_will, expiry_s };
     [56] since V0_3: Archive(command);
     [57] since V0_3: Append { sink, messages };
+    [58] since V0_3: PurgeSession { client };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.

@@ -273,6 +273,10 @@ impl State {
                 let Self { cluster, routing, sessions, queues, .. } = self;
                 BacklogHandler { cluster, routing, sessions, queues, cx }.spill(clients);
             }
+            Command::PurgeSession { client } => {
+                let Self { cluster, routing, sessions, queues, .. } = self;
+                return BacklogHandler { cluster, routing, sessions, queues, cx }.purge_session(client);
+            }
             Command::Discard(discard) => {
                 let Self { cluster, routing, sessions, queues, .. } = self;
                 return BacklogHandler { cluster, routing, sessions, queues, cx }.discard(discard);

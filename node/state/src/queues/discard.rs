@@ -1,4 +1,4 @@
-//! Removes from a queue the stored messages that no node can read, or that were erased from their stream.
+//! Removes from a queue the messages that no node can read, or that were erased or purged.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use mqtt::{Message, QoS};
 
 use super::memory::QueuedMessage;
 use super::{Entry, Queue, Queues};
-use crate::{Address, Body, Gap};
+use crate::{Address, BY_TOPIC, Body, Gap};
 
 /// A revoked entry has expired, so it is dropped if it returns to the waiting ones.
 const REVOKED_EXPIRY_MS: u64 = 1;
@@ -48,6 +48,32 @@ impl Queue {
         queues: &Queues,
     ) -> u64 {
         let is_lost = |entry: &Entry| matches!(entry.queued_message.body, Body::Stored { address, .. } if is_erased(address));
+        self.revoke_entries(is_lost, is_online, queues)
+    }
+
+    /// As [`Self::revoke`], for all messages except those that belong to a shared subscription or a stream.
+    pub(crate) fn purge(&mut self, is_online: bool, queues: &mut Queues) -> u64 {
+        let is_lost = |entry: &Entry| {
+            let QueuedMessage { body, reader, .. } = &*entry.queued_message;
+            let is_of_stream = reader.is_some()
+                || matches!(body, Body::Stored { address, .. } if address.feed & BY_TOPIC != 0);
+            !is_of_stream && entry.group().is_none() && !entry.is_revoked()
+        };
+        let mut count = self.revoke_entries(is_lost, is_online, queues);
+        if let Some(cursors) = &mut self.cursors {
+            count += cursors.pending(&queues.feeds).messages;
+            let moves: Vec<_> = (0..).zip(cursors.spans(&queues.feeds).map(|span| span.end)).collect();
+            cursors.advance(&moves, &mut queues.feeds);
+        }
+        count
+    }
+
+    fn revoke_entries(
+        &mut self,
+        is_lost: impl Fn(&Entry) -> bool + Copy,
+        is_online: bool,
+        queues: &Queues,
+    ) -> u64 {
         self.held.edit_if_any(|held| {
             let mut count = held.take_waiting(is_lost).len() as u64 + held.remove_behind(is_lost);
             for (seq, mut entry) in held.extract_from_window(is_lost) {

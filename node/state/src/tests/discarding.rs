@@ -55,6 +55,38 @@ fn lost() -> impl Strategy<Value = BTreeSet<u64>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
+    #[test]
+    fn a_purged_session_gets_only_later_messages(filled in 0..MESSAGES, qos in 1..=2usize, is_online: bool) {
+        let mut rig = rig();
+        rig.offline("c", &[sub("a", qos)]);
+        rig.offline("other", &[sub("a", 1)]);
+        for number in 0..MESSAGES {
+            rig.publish(1, message("a", &number.to_string(), qos));
+        }
+        if filled > 0 {
+            let page = rig.next_page(&session("c"), messages(filled)).expect("a page");
+            rig.advance(page);
+        }
+        if is_online {
+            rig.claim(1, persistent("c"));
+        }
+        let planned = rig.next_page(&session("c"), messages(1));
+        for expected in [MESSAGES, 0] {
+            prop_assert_eq!(rig.run(1, Command::PurgeSession { client: "c".into() }), Outcome::Counted(expected));
+        }
+        planned.into_iter().for_each(|stale| rig.advance(stale));
+        prop_assert_eq!(rig.dropped_for(DropReason::Purged), MESSAGES);
+        rig.publish_all("a", MESSAGES..MESSAGES + 1);
+        rig.state = restored(&rig.state);
+        rig.collect();
+        if !is_online {
+            rig.claim(1, persistent("c"));
+        }
+        prop_assert_eq!(rig.drain("c"), [MESSAGES.to_string()]);
+        rig.claim(1, persistent("other"));
+        prop_assert_eq!(rig.drain("other").len() as u64, MESSAGES + 1);
+    }
+
     /// The first `filled` messages are in the session's queue by reference. One more arrives after the planning.
     #[test]
     fn a_session_gets_all_other_messages_in_order(lost in lost(), filled in 0..MESSAGES) {

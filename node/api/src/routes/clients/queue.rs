@@ -2,20 +2,25 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
+use broker::audit;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
 use session::{Unsettled, packet_id_of};
 use state::{Body, Pending, RecordSource};
 
+use super::kick::refuse_flow_queue;
 use super::no_such_client;
 use crate::ErrorKind;
+use crate::caller::Caller;
 use crate::clients::{QueuePage, QueuedInfo};
 use crate::error::ApiError;
 use crate::inquiry::{PageBudget, Question, ask};
-use crate::members::member_of;
-use crate::request::{Query, Reply, page_limit};
+use crate::members::{member_of, require_upgrade, wait_committed};
+use crate::messages::Purged;
+use crate::request::{Query, Reply, page_limit, run_to_completion};
 use crate::tenancy::{Name, View};
 
 #[derive(Deserialize, JsonSchema)]
@@ -32,6 +37,25 @@ pub async fn list(
     Query(Listing { cursor, limit }): Query<Listing>,
 ) -> Reply<QueuePage> {
     queue_page(&node, id, cursor.unwrap_or(0), page_limit(limit)).await.map(|page| view.json(page))
+}
+
+pub async fn purge(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Name(id): Name,
+) -> Reply<Purged> {
+    refuse_flow_queue(&id)?;
+    let member = member_of(&node)?;
+    require_upgrade(&member, state::Cluster::can_purge_sessions, "purging a session's queue")?;
+    if !member.broker.state().sessions().client(&id).ok_or_else(|| no_such_client(&id))?.persistent {
+        let what = format!("{id:?} has a clean session: kick the client to discard its queue");
+        return Err(ApiError::new(ErrorKind::Conflict, what));
+    }
+    run_to_completion(async move {
+        let purged = wait_committed(member.broker.disconnect.purge_session(&id)).await;
+        audit::noted(&caller.name, "client_queue_purged", &id, purged).map(|purged| Purged { purged })
+    })
+    .await
 }
 
 async fn queue_page(

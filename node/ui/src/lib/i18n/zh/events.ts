@@ -19,7 +19,7 @@ export const causes = {
   'no member of the shared subscription was available': '共享订阅没有可用成员',
   'the subscriber disconnected': '订阅者已断开连接',
   'the cluster had no capacity for a QoS 0 publish': '集群过载，无法处理 QoS 0 消息',
-  'the message was purged from its stream or work queue': '消息已从消息流或工作队列中清除',
+  'the message was purged from its stream or queue': '消息已从消息流或队列中清除',
   'an operator discarded the message as unreadable': '操作员丢弃了无法读取的消息',
   'slow subscriber: its outbox is full': '订阅者消费过慢，发送缓冲区已满',
   'the client is not acknowledging: its queue is full': '客户端未确认消息，队列已满',
