@@ -115,7 +115,7 @@ const CASES: &[Case] = &[
         route: Some(("changeMembers", "POST groups/crew/members", r#"{"remove": ["ann"]}"#, GROUPS)) },
     Case { target: Retained, command: Some(("retained rm", "r", "retained message of r")),
         route: Some(("removeRetained", "DELETE retained/r", "", OPERATOR)) },
-    Case { target: Retained, command: None,
+    Case { target: Retained, command: Some(("retained clear", "--filter r/#", "that match (1)")),
         route: Some(("clearRetained", "DELETE retained?filter=r&expected=1", "", OPERATOR)) },
     Case { target: Delayed, command: Some(("delayed cancel", "{id}", "delayed message {id}")),
         route: Some(("cancelDelayed", "DELETE delayed/{id}", "", OPERATOR)) },

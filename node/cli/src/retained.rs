@@ -1,14 +1,17 @@
 //! `rookery retained …`
 
-use api::messages::{RetainedInfo, RetainedMessage};
+use api::messages::{Cleared, RetainedInfo, RetainedMessage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::join_all;
 
 use super::args::{Format, RetainedCommand};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{list, query};
 use super::out;
+
+const CONCURRENT_REMOVALS: usize = 16;
 
 pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure> {
     match command {
@@ -25,6 +28,9 @@ pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure
             }
             out::show(format, &message, |message| describe(message, &payload))
         }
+        RetainedCommand::Clear { api, filter, yes } => {
+            out::done(format, &clear(&Api::new(api.api), &filter, yes).await?)
+        }
         RetainedCommand::Rm { api, topic, yes } => {
             let api = Api::new(api.api);
             if out::will_prompt(yes) {
@@ -36,6 +42,30 @@ pub async fn run(command: RetainedCommand, format: Format) -> Result<(), Failure
             out::done(format, &out::Removed { removed: topic })
         }
     }
+}
+
+/// Removes the topics one by one. The bulk route has a limit, and fails whenever a publisher adds a topic meanwhile.
+async fn clear(api: &Api, filter: &str, yes: bool) -> Result<Cleared, Failure> {
+    let messages =
+        list::<RetainedInfo>(api, &query("/api/v1/retained", &[("filter", Some(filter))]), 0).await?.items;
+    let question = format!("Discard the retained messages that match ({})?", messages.len());
+    out::confirm(&question, yes || messages.is_empty())?;
+    let (mut removed, mut failure) = (0, None);
+    for batch in messages.chunks(CONCURRENT_REMOVALS) {
+        let paths: Vec<_> = batch.iter().map(|message| path(&message.topic)).collect();
+        for result in join_all(paths.iter().map(|path| api.delete::<()>(path))).await {
+            match result {
+                Ok(()) => removed += 1,
+                Err(error) if error.exit == Exit::NotFound => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        if failure.is_some() {
+            break;
+        }
+    }
+    out::say(&format!("retained messages removed: {removed}"));
+    failure.map_or(Ok(Cleared { removed }), Err)
 }
 
 pub(super) fn decode(payload_base64: &str) -> Result<Vec<u8>, Failure> {

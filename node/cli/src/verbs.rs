@@ -96,6 +96,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("retained ls", document::<Vec<RetainedInfo>>()),
     ("retained show", document::<RetainedMessage>()),
     ("retained rm", document::<out::Removed<String>>()),
+    ("retained clear", document::<api::messages::Cleared>()),
     ("delayed ls", document::<Vec<DelayedInfo>>()),
     ("delayed cancel", document::<out::Removed<String>>()),
     ("delayed clear", document::<DelayedCleared>()),

@@ -41,4 +41,16 @@ pub enum RetainedCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Remove all retained messages that match a topic filter.
+    #[command(after_long_help = "Example:\n  rookery retained clear --filter 'plant/7/#'")]
+    Clear {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Topic filter. `retained ls --filter` shows what it matches.
+        #[arg(long)]
+        filter: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
 }
