@@ -268,11 +268,24 @@ fn counters(status: Option<&FlowStatus>) -> [String; 8] {
     [received, matched, sent, waiting, oldest, failed, dropped, age]
 }
 
+/// The dashboard uses the same thresholds.
+fn state_of(status: &FlowStatus, now_ms: u64) -> &'static str {
+    const SLOW_MS: u64 = 5_000;
+    const RECENT_ERROR_MS: u64 = 600_000;
+    if status.waiting == 0 || status.oldest_ms <= SLOW_MS {
+        "running"
+    } else if now_ms < status.last_error_at_ms + RECENT_ERROR_MS {
+        "stalled"
+    } else {
+        "lagging"
+    }
+}
+
 fn table(flows: &[FlowInfo]) -> String {
     let rows = flows.iter().map(|flow| {
         let state = match (flow.paused, &flow.status) {
             (true, _) => "paused",
-            (false, Some(_)) => "running",
+            (false, Some(status)) => state_of(status, util::env::wall_ms()),
             (false, None) => "",
         };
         let [received, matched, sent, waiting, oldest, failed, dropped, age] = counters(flow.status.as_ref());
@@ -460,5 +473,14 @@ mod tests {
         let text = describe(&details);
         assert!(text.contains("statement      SELECT\\n1\n") && text.contains("  61 s  "), "{text}");
         assert!(text.ends_with("\nn1: no\\ntable\n"), "{text}");
+    }
+
+    #[test]
+    fn a_flow_whose_target_fails_is_stalled() {
+        let state = |waiting, oldest_ms, last_error_at_ms| {
+            state_of(&FlowStatus { waiting, oldest_ms, last_error_at_ms, ..FlowStatus::default() }, 1_000_000)
+        };
+        assert_eq!([state(0, 0, 999_000), state(5, 20, 0)], ["running"; 2]);
+        assert_eq!([state(5, 9_000, 999_000), state(5, 9_000, 0)], ["stalled", "lagging"]);
     }
 }
