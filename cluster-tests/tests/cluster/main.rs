@@ -81,6 +81,7 @@ mod origins;
 mod overlapping;
 mod overload;
 mod partitions;
+mod password_rotation;
 mod pauses;
 mod peers;
 mod presence;

@@ -38,6 +38,7 @@ pub trait Directory: Send + Sync + 'static {
 
     /// The users that a login with this name may mean, with their stored names: the user of exactly that name, and then
     /// those of tenants with that local name, oldest first, up to one more than [`NAMESAKES_MAX`](crate::NAMESAKES_MAX).
+    /// During a rotation, a user is followed by its previous credentials.
     fn candidates(&self, name: &str) -> Vec<(Arc<str>, User)>;
 
     /// The salt for a new SCRAM verifier of this user, if others have the same local name. The server sends the salt

@@ -40,7 +40,7 @@ pub(crate) fn stored_name(name: String, of_listener: Option<&Tenant>) -> String 
 
 /// Leaves out the tenants' users with a chosen password if there are more than [`NAMESAKES_MAX`].
 pub(crate) fn checkable(name: &str, mut candidates: Vec<(Arc<str>, User)>) -> Vec<(Arc<str>, User)> {
-    if candidates.iter().filter(|(stored, _)| **stored != *name).count() > NAMESAKES_MAX {
+    if candidates.chunk_by(|a, b| a.0 == b.0).filter(|user| *user[0].0 != *name).count() > NAMESAKES_MAX {
         candidates.retain(|(stored, user)| **stored == *name || user.has_generated_password());
     }
     candidates

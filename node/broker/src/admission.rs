@@ -146,9 +146,9 @@ impl StateAdmission {
     ///
     /// # Errors
     /// The smallest node lacks the memory.
-    pub fn users(&self, users: &[(Arc<str>, User)]) -> Result<Reserved, Exhausted> {
+    pub fn users(&self, users: &[(Arc<str>, User)], is_rotation: bool) -> Result<Reserved, Exhausted> {
         let state = self.node.state();
-        let cost = state.settings().users_cost(users) as u64;
+        let cost = state.settings().users_cost(users, is_rotation) as u64;
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
         let reserved = self.reserve(&state, Category::Sessions, &Owner::Node, 0, take);
         drop(state);

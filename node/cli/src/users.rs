@@ -53,8 +53,8 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
             let users = list(&Api::new(api.api)).await?;
             out::show(format, &users, |users| table(users))
         }
-        UsersCommand::Add { api, name, password_file, rule } => {
-            add(&Api::new(api.api), &name, &password_file, &rule).await?;
+        UsersCommand::Add { api, name, password_file, grace, rule } => {
+            add(&Api::new(api.api), &name, &password_file, grace.map(|grace| grace.as_secs()), &rule).await?;
             out::done(format, &Added { user: name })
         }
         UsersCommand::Generate(args) => generate::run(&Api::new(args.api.api.clone()), &args, format).await,
@@ -80,10 +80,17 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
     }
 }
 
-async fn add(api: &Api, name: &str, password_file: &Path, new_rules: &[String]) -> Result<(), Failure> {
+async fn add(
+    api: &Api,
+    name: &str,
+    password_file: &Path,
+    grace_s: Option<u64>,
+    new_rules: &[String],
+) -> Result<(), Failure> {
     auth::prepare_username(name).map_err(|error| usage(format!("the username {error}")))?;
     let mut new_rules = rules::parse_options(new_rules, api.tenant())?;
-    let user = UserRequest { password: Some(text_password(password_file)?), ..UserRequest::default() };
+    let user =
+        UserRequest { password: Some(text_password(password_file)?), grace_s, ..UserRequest::default() };
     if let Some(first) = FirstUser::check(api).await? {
         first.warn(&new_rules);
         // A script may inherit a terminal, but it does not type the password.
@@ -151,9 +158,15 @@ fn table(users: &[UserInfo]) -> String {
     let rows = users.iter().map(|user| {
         let scram = if user.scram { "yes" } else { "no" };
         let iterations = user.scram_iterations.map_or_else(String::new, |iterations| iterations.to_string());
-        [user.name.clone(), user.password.clone().unwrap_or_default(), scram.to_owned(), iterations]
+        [
+            user.name.clone(),
+            user.password.clone().unwrap_or_default(),
+            scram.to_owned(),
+            iterations,
+            super::units::age(user.grace_s.map(|seconds| seconds * 1_000)),
+        ]
     });
-    out::table(["USER", "PASSWORD", "SCRAM", "ITERATIONS"], rows)
+    out::table(["USER", "PASSWORD", "SCRAM", "ITERATIONS", "GRACE"], rows)
 }
 
 fn presence_text(presence: &UserPresence) -> String {

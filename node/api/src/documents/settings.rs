@@ -35,6 +35,9 @@ pub struct UserInfo {
     /// Iterations of the stored SCRAM verifier; `null`: there is none.
     #[serde(default)]
     pub scram_iterations: Option<u32>,
+    /// Seconds for which the previous password still works. Present during a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<u64>,
 }
 
 /// Body of `PUT /api/v1/users/{name}`: a password, or hashes to store.
@@ -50,6 +53,9 @@ pub struct UserRequest {
     /// A verifier, `SCRAM-SHA-256$…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scram: Option<String>,
+    /// Keep the previous password valid for this many seconds, and disconnect its clients only then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<u64>,
 }
 
 /// The maximum length of a username.
@@ -67,6 +73,9 @@ pub struct UserBatchRequest {
     /// Replace users that exist with a different password, and disconnect their clients. Otherwise the request fails.
     #[serde(default)]
     pub replace: bool,
+    /// Keep the previous password valid for this many seconds, and disconnect its clients only then. Implies `replace`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<u64>,
     /// Also derive a SCRAM verifier from each password that the node generates.
     #[serde(default)]
     pub scram: bool,

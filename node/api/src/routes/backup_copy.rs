@@ -72,8 +72,10 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
     };
     match item {
         Command::Settings(Change::SetUsers { users, replace }) if users.len() <= BATCH_MAX => {
-            let _reserved =
-                broker.admission.users(&users).map_err(|_| refused("no memory for more users".into()))?;
+            let _reserved = broker
+                .admission
+                .users(&users, false)
+                .map_err(|_| refused("no memory for more users".into()))?;
             change(node, caller, "backup_copy", Change::SetUsers { users, replace }).await
         }
         Command::Settings(

@@ -59,6 +59,14 @@ impl Search {
     fn add_match(&mut self, principal: Arc<Principal>) {
         self.matched.push(principal);
         self.unchecked.extend(self.deferred.drain(..));
+        self.skip_matched_users();
+    }
+
+    /// During a rotation a user has two hashes, which do not make its login ambiguous.
+    fn skip_matched_users(&mut self) {
+        self.unchecked.retain(|Candidate { principal, .. }| {
+            !self.matched.iter().any(|user| user.name == principal.name && user.tenant == principal.tenant)
+        });
     }
 
     /// `None`: nothing has matched, or a second candidate still may.
@@ -172,6 +180,7 @@ impl PasswordChecker {
             unknown.retain(|other| !self.known.has_other_password(&other.hash, password));
         }
         search.unchecked = unknown;
+        search.skip_matched_users();
         search.verdict()
     }
 

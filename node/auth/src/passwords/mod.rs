@@ -88,7 +88,10 @@ impl Authenticator for Passwords {
             let revision = CredentialRevision::of_password(&hash);
             let principal = Principal::of_user(&stored, Self::NAME, has_tenants, Some(revision));
             let candidate = Candidate { principal, hash: Arc::new(hash) };
-            renewals.extend(is_due.then(|| (stored, candidate.clone())));
+            // The second credentials of a user are those before a rotation, during which no verifier is renewed.
+            if renewals.pop_if(|(other, _)| *other == stored).is_none() && is_due {
+                renewals.push((stored, candidate.clone()));
+            }
             candidates.push(candidate);
         }
         let judge = if renewals.is_empty() {

@@ -120,7 +120,7 @@ impl AwaitFinal {
         }
         let bound = last.channel_binding == self.gs2_header.as_bytes() && last.nonce == self.nonce;
         let (name, verifier) = proven.next().filter(|_| bound).ok_or(WRONG)?;
-        if proven.next().is_some() {
+        if proven.any(|(other, _)| other != name) {
             return Err(AMBIGUOUS);
         }
         let signature = BASE64.encode(verifier.sign(auth_message.as_bytes()));

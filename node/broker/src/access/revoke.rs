@@ -26,6 +26,12 @@ impl Acl {
         match change {
             Change::SetUser { name, .. } | Change::RemoveUser { name } => close_user(name),
             Change::SetUsers { users, .. } => users.iter().for_each(|(name, _)| close_user(name)),
+            Change::RotateUsers { users, .. } => {
+                let reason = Reason::new(ReasonCode::NotAuthorized, USER_CHANGED);
+                for (name, _) in users.iter() {
+                    close_matching(clients.named(name), reason, |conn| self.has_lost_credential(conn));
+                }
+            }
             Change::Ban { banned: Banned::Client(client), .. } => {
                 close_matching(clients.named(client), banned, |conn| is_same_name(conn.client(), client));
             }
@@ -72,11 +78,7 @@ impl Acl {
     /// registered.
     pub(crate) fn revocation(&self, conn: &Conn, client_id: &str) -> Option<Reason<'static>> {
         let principal = conn.principal();
-        let has_changed = |principal: &Principal| {
-            let is_stored = |revision| self.node.state().cluster().has_credential(&principal.name, revision);
-            !principal.revision.is_none_or(is_stored)
-        };
-        if principal.is_some_and(has_changed) {
+        if self.has_lost_credential(conn) {
             Some(Reason::new(ReasonCode::NotAuthorized, USER_CHANGED))
         } else if self.lacks_tenant(conn) {
             Some(Reason::new(ReasonCode::NotAuthorized, TENANT_REMOVED))
@@ -85,6 +87,11 @@ impl Acl {
         } else {
             None
         }
+    }
+
+    fn has_lost_credential(&self, conn: &Conn) -> bool {
+        let Some(Principal { name, revision: Some(revision), .. }) = conn.principal() else { return false };
+        !self.node.state().cluster().has_credential(name, *revision)
     }
 
     /// Whether the client was assigned to a tenant that is not declared.

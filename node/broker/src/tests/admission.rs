@@ -54,11 +54,11 @@ async fn a_batch_of_users_must_fit_the_budget() {
     let bench = small_node().await;
     let users: Vec<_> = (0..1_000).map(|n| (format!("device-{n}").into(), auth::User::default())).collect();
     let admission = &bench.broker(A).admission;
-    assert!(admission.users(&users).is_err());
-    let reserved = admission.users(&users[..300]).expect("room");
-    assert!(admission.users(&users[300..600]).is_err(), "the first batch is still in flight");
+    assert!(admission.users(&users, false).is_err());
+    let reserved = admission.users(&users[..300], false).expect("room");
+    assert!(admission.users(&users[300..600], false).is_err(), "the first batch is still in flight");
     drop(reserved);
-    assert!(admission.users(&users[300..600]).is_ok());
+    assert!(admission.users(&users[300..600], false).is_ok());
 }
 
 #[tokio::test]

@@ -107,6 +107,9 @@ pub struct GenerateArgs {
     /// Give existing users a new password, and disconnect their clients.
     #[arg(long)]
     pub replace: bool,
+    /// With --replace: keep the previous passwords valid for this long, and disconnect their clients only then.
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "replace")]
+    pub grace: Option<Duration>,
     /// Also store SCRAM-SHA-256 verifiers, which take about a millisecond of CPU each.
     #[arg(long)]
     pub scram: bool,
@@ -135,6 +138,9 @@ pub enum UsersCommand {
         /// A file containing the password, or - for stdin.
         #[arg(long, value_name = "FILE|-", default_value = "-")]
         password_file: PathBuf,
+        /// Keep the previous password valid for this long, and disconnect its clients only then.
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        grace: Option<Duration>,
         /// Also append this ACL rule, unless it already exists. Can be repeated.
         #[arg(long)]
         rule: Vec<String>,

@@ -74,6 +74,7 @@ pub async fn run(api: &Api, args: &GenerateArgs, format: Format) -> Result<(), F
     file.map(CredentialsFile::finish).transpose()?;
     let existed = match existing.len() {
         0 => String::new(),
+        count if args.grace.is_some() => format!("; rotated: {count}"),
         count if args.replace => {
             format!("; replaced, with their clients disconnected: {count}")
         }
@@ -129,7 +130,12 @@ async fn provision(
             if file.is_none() {
                 print(&batch.iter().map(|credential| credential.line(format)).collect::<String>())?;
             }
-            let request = UserBatchRequest { users, replace: args.replace, ..Default::default() };
+            let request = UserBatchRequest {
+                users,
+                replace: args.replace,
+                grace_s: args.grace.map(|grace| grace.as_secs()),
+                ..Default::default()
+            };
             commit(api, &request, args.timeout).await
         };
         if let Err(failure) = committed.await {

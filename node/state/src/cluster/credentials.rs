@@ -32,5 +32,8 @@ impl Cluster {
     /// Whether the user still has this credential.
     pub fn has_credential(&self, user: &str, revision: CredentialRevision) -> bool {
         self.settings.user(user).is_some_and(|user| user.has_revision(revision))
+            || self.settings.previous_credentials(user).is_some_and(|(previous, until_ms)| {
+                self.clock_ms() < *until_ms && previous.has_revision(revision)
+            })
     }
 }

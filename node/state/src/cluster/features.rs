@@ -282,6 +282,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// Passwords can be [rotated](crate::Change::RotateUsers) with a grace period.
+    #[inline]
+    pub fn can_rotate_passwords(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

@@ -61,6 +61,13 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("ArchiveRetire", Command::Archive(crate::ArchiveCommand::Retire)),
         ("Append", Command::Append { sink: crate::Sink::Queue("q".into()), messages: vec![message()] }),
         ("PurgeSession", Command::PurgeSession { client: "c".into() }),
+        (
+            "RotateUsers",
+            Command::Settings(Change::RotateUsers {
+                users: [("ann".into(), User::default())].into(),
+                grace_ms: 9,
+            }),
+        ),
         ("Spill", Command::Spill { clients: vec!["c".into()] }),
         ("SetTenantMemory", Command::Settings(Change::SetTenant { tenant: tenant(), config })),
         ("SetUserMemory", Command::Settings(Change::SetUserQuotas { user: "ann".into(), quotas: memory(3) })),

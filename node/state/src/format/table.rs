@@ -87,6 +87,7 @@ commands! {
     [21, 20] since V0_2: Settings(Change::SetSchema { name, descriptor_set, replace });
     [21, 21] since V0_2: Settings(Change::RemoveSchema { name });
     [21, 22] since V0_3: Settings(Change::SetTenantRules { tenant, rules, expected });
+    [21, 23] since V0_3: Settings(Change::RotateUsers { users, grace_ms });
 
     [22] since V0_1_FIRST: Drain { node, drain };
     [23] since V0_1_FIRST: Room { connections_max };

@@ -392,6 +392,9 @@ impl State {
             queues.feeds.date.correct_if(clock_ms, is_unobserved);
         }
         cluster.settings.expire(clock_ms);
+        if let Some(users) = cluster.settings.end_grace_periods(clock_ms) {
+            cx.effects.push(Effect::Settings(Change::RotateUsers { users, grace_ms: 0 }));
+        }
         cluster.advance_rebalance();
         sessions.superseded.prune();
         follow_groups(cluster, routing, sessions, queues, cx);

@@ -82,6 +82,9 @@ impl Loader {
             Item::TenantRules(name, rules) => cluster.settings.tenants.replace_rules(name, Some(rules)),
             Item::UserQuotas(user, quotas) => self.user_quotas(user, quotas),
             Item::User(name, user) => cluster.settings.set_user(name.into(), user),
+            Item::PreviousCredentials(name, (user, until_ms)) => {
+                cluster.settings.previous.insert(name.into(), user, until_ms)
+            }
             Item::Rules(rules, revision) => cluster.settings.set_rules(rules, revision),
             Item::ApiKey(name, key) => _ = cluster.settings.api_keys.insert(name.into(), key),
             Item::Flow(name, flow) => cluster.settings.flows.put(name.into(), flow),

@@ -86,3 +86,37 @@ fn a_change_needs_its_key_to_be_valid_when_it_is_applied() {
         assert_eq!(rig.state.settings().api_key_count(), keys);
     }
 }
+
+#[test]
+fn a_previous_credential_lasts_until_its_grace_period_ends_or_the_user_changes() {
+    let name: Arc<str> = "ann".into();
+    let rotate = |user: &User, grace_ms| {
+        Command::Settings(Change::RotateUsers { users: [(name.clone(), user.clone())].into(), grace_ms })
+    };
+    let ((old, of_old), (new, of_new)) = (user(), user());
+    let endings = [
+        (None, 10_000),
+        (Some(rotate(&new, 0)), 1),
+        (Some(rotate(&user().0, 10_000)), 1),
+        (Some(Command::Settings(Change::SetUser { name: name.clone(), user: user().0 })), 1),
+        (Some(Command::Settings(Change::RemoveUser { name: name.clone() })), 1),
+    ];
+    for (ending, elapsed_ms) in endings {
+        let mut rig = Rig::new(1);
+        for command in [rotate(&old, 0), rotate(&new, 10_000), rotate(&new, 99_000)] {
+            rig.run(1, command);
+        }
+        rig.state = store::restored(&rig.state);
+        for revision in of_old.into_iter().chain(of_new) {
+            assert!(matches!(log_in(&mut rig, Some(revision)), Outcome::Claimed { .. }));
+        }
+        if let Some(command) = ending {
+            rig.run(1, command);
+        }
+        rig.tick(elapsed_ms);
+        for revision in of_old {
+            assert_eq!(log_in(&mut rig, Some(revision)), REVOKED);
+        }
+        assert!(rig.state.settings().login_candidates("ann").iter().all(|(_, user)| *user != old));
+    }
+}

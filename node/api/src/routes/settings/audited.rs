@@ -15,6 +15,9 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
             let password = user.password.as_ref().map(PasswordHash::scheme);
             json!({ "name": name, "password": password, "scram": user.scram.is_some() })
         }
+        Change::RotateUsers { users, grace_ms } => {
+            json!({ "name": users.first().map(|(name, _)| name), "grace_ms": grace_ms })
+        }
         Change::SetUsers { replace, .. } => json!({ "replace": replace }),
         Change::RemoveUser { name }
         | Change::RemoveApiKey { name }

@@ -13,7 +13,7 @@ use state::{Change, Unchanged, UserBatch};
 use util::env;
 
 use super::first_user;
-use super::users::{check_cost, check_new_user, hash_of, name_of, verifier_of, warn_of_namesake};
+use super::users::{check_cost, check_new_user, hash_of, name_of, rotation, verifier_of, warn_of_namesake};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -32,7 +32,7 @@ pub async fn add(
     Extension(caller): Extension<Caller>,
     Extension(warning): Extension<Warning>,
     view: View,
-    Body(UserBatchRequest { mut users, replace, scram, dry_run }): Body<UserBatchRequest>,
+    Body(UserBatchRequest { mut users, replace, grace_s, scram, dry_run }): Body<UserBatchRequest>,
 ) -> Reply<UserBatchResult> {
     check_bounds("the number of users", &users.len(), &(1..=USER_BATCH_MAX))?;
     for user in &mut users {
@@ -49,9 +49,9 @@ pub async fn add(
         users.iter().try_for_each(|(name, _)| check_new_user(&member, &view, name))?;
         let existing = conflicts(&member, &users);
         if !dry_run {
-            let committed = wait_committed(commit(&member, users.clone(), replace)).await;
+            let committed = wait_committed(commit(&member, users.clone(), replace, grace_s)).await;
             let (count, first, last) = (users.len(), &users[0].0, &users[users.len() - 1].0);
-            let replaced = if replace { existing.len() } else { 0 };
+            let replaced = if replace || grace_s.is_some() { existing.len() } else { 0 };
             let shown = format!("{count} users from {first} to {last}, replacing {replaced}");
             audit::noted(&caller.name, "users_set", &shown, committed)?;
             users.iter().any(|(name, _)| warn_of_namesake(&member, &view, name, &warning));
@@ -61,14 +61,22 @@ pub async fn add(
     .await
 }
 
-async fn commit(member: &Member, users: UserBatch, replace: bool) -> Result<(), ApiError> {
-    let _reserved = member.broker.admission.users(&users).map_err(|_| {
+async fn commit(
+    member: &Member,
+    users: UserBatch,
+    replace: bool,
+    grace_s: Option<u64>,
+) -> Result<(), ApiError> {
+    let _reserved = member.broker.admission.users(&users, grace_s.is_some()).map_err(|_| {
         let what = "not enough memory for more users: remove unused sessions or users, or raise \
                     limits.max_memory_bytes on the smallest node";
         ApiError::new(ErrorKind::Conflict, what)
     })?;
-    let changed =
-        member.broker.node.change_settings(Change::SetUsers { users: users.clone(), replace }).await;
+    let change = match grace_s {
+        Some(grace_s) => rotation(member, users.clone(), grace_s)?,
+        None => Change::SetUsers { users: users.clone(), replace },
+    };
+    let changed = member.broker.node.change_settings(change).await;
     if changed == Err(ChangeFailed::Unchanged(Unchanged::Exists))
         && let Some(name) = conflicts(member, &users).first()
     {

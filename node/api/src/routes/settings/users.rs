@@ -9,15 +9,15 @@ use axum::Extension;
 use axum::extract::State;
 use mqtt::tenant;
 use server::{Member, Node};
-use state::Change;
+use state::{Change, UserBatch};
 use util::env;
 
 use super::{change, first_user};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::members::member_of;
-use crate::request::{Body, Paging, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::members::{member_of, require_upgrade};
+use crate::request::{Body, Paging, Query, Reply, check_bounds, next_cursor, page_limit, run_to_completion};
 use crate::settings::{USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::contents::{Inventory, Kind};
@@ -26,6 +26,7 @@ use crate::warning::Warning;
 
 /// Longest password that fits into a CONNECT, bytes.
 const PASSWORD_MAX_BYTES: usize = 65_535;
+const GRACE_MAX_S: u64 = 366 * 86_400;
 
 pub async fn list(
     State(node): State<Arc<Node>>,
@@ -53,11 +54,16 @@ pub async fn list(
             (page, next)
         }
     };
+    let now_ms = member.broker.clock().now_ms();
+    let grace_s = |name: &str| {
+        Some(member.broker.state().settings().previous_credentials(name)?.1.saturating_sub(now_ms) / 1_000)
+    };
     let shown = |(name, user): (Arc<str>, User)| UserInfo {
         name: name.to_string(),
         password: user.password.map(|hash| hash.scheme().to_owned()),
         scram: user.scram.is_some(),
         scram_iterations: user.scram.as_deref().and_then(iterations_of),
+        grace_s: grace_s(&name),
     };
     Ok(view.json(UserPage { users: page.into_iter().map(shown).collect(), next, first_user }))
 }
@@ -80,15 +86,45 @@ pub async fn set(
         let _permit = Allowance::Users.reserve(&member, &caller, is_new.into()).await?;
         let salt = member.broker.acl.shared_salt(&name);
         let before = member.broker.state().settings().user(&name).cloned();
-        let verifiers = Verifiers { iterations: node.config().auth.scram_iterations, salt };
-        let stored = name.clone();
-        let wanted = env::blocking(move || change_of(stored, user, before.as_ref(), verifiers)).await?;
+        let mut verifiers = Verifiers { iterations: node.config().auth.scram_iterations, salt };
+        let (stored, grace_s) = (name.clone(), user.grace_s);
+        if grace_s.is_some()
+            && let Some((salt, iterations)) = before.as_ref().and_then(challenge_of)
+        {
+            verifiers = Verifiers { iterations, salt: salt.try_into().ok() };
+        }
+        let mut wanted = env::blocking(move || change_of(stored, user, before.as_ref(), verifiers)).await?;
+        if let (Some(grace_s), Change::SetUser { name, user }) = (grace_s, &wanted) {
+            wanted = rotation(&member, [(name.clone(), user.clone())].into(), grace_s)?;
+        }
         check_new_user(&member, &view, &name)?;
         change(&node, &caller, "user_set", wanted).await?;
         warn_of_namesake(&member, &view, &name, &warning);
         Ok(())
     })
     .await
+}
+
+/// The salt and iterations that a SCRAM client is sent, before the node can know which password it has.
+fn challenge_of(user: &User) -> Option<(Vec<u8>, u32)> {
+    let verifier: Verifier = user.scram.as_ref()?.parse().ok()?;
+    Some((verifier.salt().to_vec(), verifier.iterations()))
+}
+
+/// The change that rotates these users, unless it would lock out SCRAM clients during the grace period.
+pub(super) fn rotation(member: &Member, users: UserBatch, grace_s: u64) -> Result<Change, ApiError> {
+    require_upgrade(member, state::Cluster::can_rotate_passwords, "a grace period")?;
+    check_bounds("grace_s", &grace_s, &(0..=GRACE_MAX_S))?;
+    for (name, user) in users.iter() {
+        let before = member.broker.state().settings().user(name).and_then(challenge_of);
+        if before.zip(challenge_of(user)).is_some_and(|(before, new)| before != new) {
+            return Err(ApiError::invalid(format!(
+                "the new SCRAM verifier of {name:?} needs the salt and iterations of the old one for both to work: \
+                 set the password with `rookery users add --grace`"
+            )));
+        }
+    }
+    Ok(Change::RotateUsers { users, grace_ms: grace_s * 1_000 })
 }
 
 pub async fn remove(

@@ -2,6 +2,7 @@
 
 pub(crate) mod flows;
 mod local_names;
+mod rotation;
 pub(crate) mod schemas;
 pub(crate) mod scoped;
 pub(crate) mod tenants;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::flows::{Flow, Flows};
 use self::local_names::LocalNames;
+use self::rotation::PreviousCredentials;
 use self::schemas::Schemas;
 use self::scoped::GroupChange;
 use self::tenants::{TenantConfig, Tenants};
@@ -142,6 +144,11 @@ pub enum Change {
         users: UserBatch,
         replace: bool,
     },
+    /// Adds or replaces users, all or none. Their previous credentials stay valid for `grace_ms`.
+    RotateUsers {
+        users: UserBatch,
+        grace_ms: u64,
+    },
     /// Declares a tenant, or replaces its quotas.
     SetTenant {
         tenant: Tenant,
@@ -178,6 +185,7 @@ pub enum Change {
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub(crate) users: CowMap<User>,
+    pub(crate) previous: PreviousCredentials,
     local_names: LocalNames,
     /// Of the users' verifiers.
     shapes: Shapes,
@@ -230,6 +238,8 @@ impl Settings {
             flows,
             schemas,
             tenants,
+            // Removed with their users.
+            previous: _,
             // Derived from these.
             local_names: _,
             shapes: _,
@@ -264,6 +274,8 @@ impl Settings {
             bans: _,
             api_keys: _,
             flows: _,
+            // Removed with their users.
+            previous: _,
             // Derived from these.
             local_names: _,
             shapes: _,
@@ -286,6 +298,7 @@ impl Settings {
         let items = bans.len() + api_keys.len() + rules.0.len();
         users.heap_bytes()
             + self.credential_bytes
+            + self.previous.heap_bytes()
             + self.local_names.heap_bytes()
             + bans.heap_bytes()
             + api_keys.heap_bytes()
@@ -306,10 +319,17 @@ impl Settings {
             Change::SetUsers { users, replace } => {
                 return Ok(!self.set_users(users, *replace, USERS_MAX)?.is_empty());
             }
+            Change::RotateUsers { users, grace_ms } => {
+                self.rotate_users(users, clock_ms.saturating_add(*grace_ms))?
+            }
             Change::RemoveUser { name } => self.remove_user(name)?,
             Change::RenewVerifier { name, user } => {
                 let before = self.users.get(name).ok_or(Unchanged::NotFound)?;
-                if before.password != user.password || before == user {
+                // A new salt would lock out the previous password's SCRAM clients.
+                if before.password != user.password
+                    || before == user
+                    || self.previous_credentials(name).is_some()
+                {
                     return Ok(false);
                 }
                 self.set_user(Arc::clone(name), user.clone());
@@ -445,11 +465,12 @@ impl Settings {
         }
     }
 
-    /// Whether a ban or an API key ends between these times, or group members still lack subscriptions.
+    /// Whether a ban, an API key or a grace period ends between these times, or group members still lack subscriptions.
     pub(crate) fn has_due_work(&self, from_ms: u64, to_ms: u64) -> bool {
         self.ends.first().is_some_and(|(until_ms, _)| *until_ms <= to_ms)
             || self.api_keys.sorted().any(|(_, key)| key.is_over(to_ms) && !key.is_over(from_ms))
             || self.groups.has_users_behind()
+            || self.previous.due(to_ms).next().is_some()
     }
 
     pub fn user(&self, name: &str) -> Option<&User> {

@@ -19,13 +19,13 @@ fn shape(user: &User) -> Option<Shape> {
     user.scram.as_ref()?.parse().ok().as_ref().map(Verifier::shape)
 }
 
-fn credential_bytes(user: &User) -> usize {
+pub(super) fn credential_bytes(user: &User) -> usize {
     let hash = user.password.as_ref().map_or(0, |hash| hash.expose().len());
     heap::block(hash) + heap::block(user.scram.as_deref().map_or(0, str::len))
 }
 
 /// Verifiers are salted, so they are compared only if there is no password hash.
-fn has_same_password(stored: &User, new: &User) -> bool {
+pub(super) fn has_same_password(stored: &User, new: &User) -> bool {
     stored.password == new.password && (new.password.is_some() || stored.scram == new.scram)
 }
 
@@ -57,6 +57,9 @@ impl Cluster {
 
 impl Settings {
     pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) {
+        if self.user(&name).is_some_and(|stored| !has_same_password(stored, &user)) {
+            self.previous.remove(&name);
+        }
         shape(&user).into_iter().for_each(|shape| self.shapes.add(shape));
         self.credential_bytes += credential_bytes(&user);
         match self.users.insert(Arc::clone(&name), user) {
@@ -68,6 +71,7 @@ impl Settings {
     pub(super) fn remove_user(&mut self, name: &str) -> Result<(), Unchanged> {
         let removed = self.users.remove(name).ok_or(Unchanged::NotFound)?;
         self.uncount(&removed);
+        self.previous.remove(name);
         self.local_names.remove(name);
         Ok(())
     }
@@ -77,7 +81,14 @@ impl Settings {
         let of_tenants = self.local_names.get(name).filter_map(|global| self.users.get_key_value(global));
         let users =
             self.users.get_key_value(name).into_iter().chain(of_tenants.take(auth::NAMESAKES_MAX + 1));
-        users.map(|(name, user)| (Arc::clone(name), user.clone())).collect()
+        let mut candidates = Vec::new();
+        for (name, user) in users {
+            candidates.push((Arc::clone(name), user.clone()));
+            candidates.extend(
+                self.previous_credentials(name).map(|(previous, _)| (Arc::clone(name), previous.clone())),
+            );
+        }
+        candidates
     }
 
     /// Whether a login with this user's local name may also mean another user.
@@ -137,9 +148,9 @@ impl Settings {
         conflicts.map(|(name, _)| name)
     }
 
-    /// The memory that storing `users` would add, in bytes.
-    pub fn users_cost(&self, users: &[(Arc<str>, User)]) -> usize {
-        let cost = |(name, user): &(Arc<str>, User)| match self.user(name) {
+    /// The memory that storing `users` would add, in bytes. A rotation stores each user twice.
+    pub fn users_cost(&self, users: &[(Arc<str>, User)], is_rotation: bool) -> usize {
+        let cost = |(name, user): &(Arc<str>, User)| match self.user(name).filter(|_| !is_rotation) {
             Some(stored) => credential_bytes(user).saturating_sub(credential_bytes(stored)),
             None => {
                 (heap::table::<(Arc<str>, User)>(1) + 1)
@@ -186,13 +197,13 @@ mod tests {
         let mut settings = Settings::default();
         let empty = settings.heap_bytes();
         let users: Vec<_> = (0..100).map(|n| user(&format!("device-{n}"))).collect();
-        let cost = settings.users_cost(&users);
+        let cost = settings.users_cost(&users, false);
         settings.set_users(&users, false, USERS_MAX).unwrap();
         assert!(
             (cost - 100..=cost).contains(&(settings.heap_bytes() - empty)) && cost <= 100 * 200,
             "{cost}"
         );
-        assert_eq!(settings.users_cost(&[user("device-7")]), 0, "a full node can rotate passwords");
+        assert_eq!(settings.users_cost(&[user("device-7")], false), 0, "a full node can rotate passwords");
         settings.set_users(&[user("device-7")], true, USERS_MAX).unwrap();
         users.iter().for_each(|(name, _)| settings.remove_user(name).unwrap());
         assert_eq!(settings.heap_bytes(), empty);
@@ -209,7 +220,7 @@ mod tests {
         let mut users: Vec<_> =
             "zbyaxc".chars().map(|tenant| user(&format!("$tenant/{tenant}/ann"))).collect();
         users.extend(["ann", "$tenant/a/$tenant/b/ann"].map(user));
-        let cost = settings.users_cost(&users);
+        let cost = settings.users_cost(&users, false);
         settings.set_users(&users, false, USERS_MAX).unwrap();
         assert!(settings.heap_bytes() - empty <= cost);
         settings.set_users(&[user("$tenant/z/ann")], true, USERS_MAX).unwrap();

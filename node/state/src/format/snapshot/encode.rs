@@ -107,6 +107,7 @@ impl Parts {
         out.items(kind::TENANT, settings.tenants.declared.sorted())?;
         out.items(kind::USER_QUOTAS, settings.tenants.user_quotas.sorted())?;
         out.items(kind::USER, settings.users_for_snapshot())?;
+        out.plain_items(kind::PREVIOUS_CREDENTIALS, settings.previous.sorted())?;
         out.plain(kind::RULES, settings.rules())?;
         for entry in settings.tenant_rules().iter() {
             out.plain(kind::TENANT_RULES, entry)?;

@@ -71,6 +71,7 @@ pub(crate) mod kind {
     pub const BIRTH_HISTORY: u8 = 33;
     pub const GLOBALS: u8 = 34;
     pub const TENANT_RULES: u8 = 35;
+    pub const PREVIOUS_CREDENTIALS: u8 = 36;
     /// The number of preceding items, which reveals a missing record. The same in all format versions.
     pub const END: u8 = 255;
 }
@@ -99,6 +100,8 @@ pub(crate) enum Item<'a> {
     Tenant(&'a str, TenantConfig),
     UserQuotas(&'a str, Quotas),
     User(&'a str, User),
+    /// With the end of their grace period.
+    PreviousCredentials(&'a str, (User, u64)),
     /// With their revision.
     Rules(Rules, u64),
     TenantRules(&'a str, (Rules, u64)),
@@ -140,6 +143,7 @@ impl<'a> Item<'a> {
             kind::TENANT => Self::Tenant(input.body()?, input.extensible()?),
             kind::USER_QUOTAS => Self::UserQuotas(input.body()?, input.extensible()?),
             kind::USER => Self::User(input.body()?, input.extensible()?),
+            kind::PREVIOUS_CREDENTIALS => Self::PreviousCredentials(input.body()?, input.plain()?),
             kind::RULES => Self::Rules(input.body()?, input.plain()?),
             kind::TENANT_RULES => Self::TenantRules(input.body()?, input.plain()?),
             kind::API_KEY => Self::ApiKey(input.body()?, input.extensible()?),
