@@ -126,7 +126,9 @@ pub use holding::Holding;
 pub use jobs::ids::IdRanges;
 pub use jobs::{Assignment, JobId, Lease};
 pub use limits::DelayedLimit;
-pub use listing::{SettingsTable, Span, Walked, rank, walk_clients, walk_routes, walk_settings};
+pub use listing::{
+    SettingsTable, Span, Walked, rank, sorted_settings, walk_clients, walk_routes, walk_settings,
+};
 pub use machine::State;
 pub use machine::applying::Applying;
 pub use machine::holdings::Counts;

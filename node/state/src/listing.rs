@@ -1,6 +1,7 @@
 //! Listings of client ids and filters, in an order that is the same on every node. There may be millions: a
 //! listing locks the state only to freeze one shard at a time, so `apply` does not wait for it.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::{Deref, RangeInclusive};
@@ -145,6 +146,38 @@ pub fn walk_clients<S: Deref<Target = State>>(
         |context, client, claimed| wanted(&listed(context, client, claimed)),
         |context, client, claimed| visit(&listed(context, client, claimed)),
     )
+}
+
+/// The first `limit` wanted keys after `after`, by name. Scans the whole table, without holding the lock.
+pub fn sorted_settings<S: Deref<Target = State>>(
+    state: impl Fn() -> S,
+    table: SettingsTable,
+    after: &str,
+    limit: usize,
+    wanted: &dyn Fn(&str) -> bool,
+) -> Vec<String> {
+    let first = RefCell::new(BinaryHeap::<String>::new());
+    let is_candidate = |key: &str| {
+        let first = first.borrow();
+        key > after
+            && (first.len() < limit || first.peek().is_some_and(|last| key < last.as_str()))
+            && wanted(key)
+    };
+    let mut keep = |key: &str| {
+        let mut first = first.borrow_mut();
+        first.push(key.to_owned());
+        if first.len() > limit {
+            first.pop();
+        }
+        true
+    };
+    let mut resume = None;
+    while let Walked::Paused(at) =
+        walk_settings(&state, table, &Span::after(resume.take()), &is_candidate, &mut keep)
+    {
+        resume = Some(at);
+    }
+    first.into_inner().into_sorted_vec()
 }
 
 /// A table of the settings that may be too large to scan under the lock.

@@ -9,7 +9,7 @@ use axum::extract::State;
 use broker::audit;
 use mqtt::tenant;
 use server::{Member, Node};
-use state::{Change, GroupChange, Login, UserGroup};
+use state::{Change, GroupChange, Login, Settings, SettingsTable, UserGroup};
 use util::env;
 
 use super::presubscriptions::{forbidden, templates, values};
@@ -19,9 +19,9 @@ use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::member_of;
 use crate::presubscriptions::{GroupInfo, GroupPage, GroupRequest, MemberPage, MembersRequest};
-use crate::request::{Body, Paging, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::request::{Body, Paging, Query, Reply, page_limit, run_to_completion};
+use crate::routes::settings::names;
 use crate::tenancy::allowance::Allowance;
-use crate::tenancy::contents::{Inventory, Kind};
 use crate::tenancy::{Name, View};
 
 /// Most users who join or leave by one request.
@@ -33,23 +33,18 @@ pub async fn list(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     view: View,
-    Query(Paging { cursor, limit }): Query<Paging>,
+    Query(paging): Query<Paging>,
 ) -> Reply<GroupPage> {
-    let limit = page_limit(limit);
     let member = member_of(&node)?;
-    let (mut page, next) = match view.tenant() {
-        Some(tenant) => {
-            let find = |settings: &state::Settings, name: &str| {
-                Some((name.into(), settings.user_group(name)?.clone()))
-            };
-            Inventory::new(&member, tenant).page(Kind::Group, cursor, limit, find).await
-        }
-        None => {
-            let page = member.broker.state().settings().user_groups(cursor.as_deref(), limit);
-            let next = next_cursor(&page, limit);
-            (page, next)
-        }
-    };
+    let (mut page, next) = names::page(
+        &member,
+        &view,
+        paging,
+        SettingsTable::Groups,
+        Settings::user_group_count,
+        Settings::user_group,
+    )
+    .await;
     if let Some(scope) = caller.admission.scope() {
         let rules = rules(&member, &view.name("_".to_owned()));
         let scope = scope.groups(&rules);

@@ -288,6 +288,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// Every node takes the cursor of a listing of users or groups as a position in the order of names.
+    #[inline]
+    pub fn sorts_names(&self) -> bool {
+        self.feature_level >= V0_3
+    }
+
     /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
     #[inline]
     pub fn can_spill(&self) -> bool {

@@ -3,6 +3,7 @@
 mod audited;
 pub mod bans;
 pub mod first_user;
+pub mod names;
 pub mod quotas;
 pub mod rules;
 pub mod user_batch;

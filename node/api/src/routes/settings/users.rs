@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::extract::State;
 use mqtt::tenant;
 use server::{Member, Node};
-use state::{Change, UserBatch};
+use state::{Change, Settings, SettingsTable, UserBatch};
 use util::env;
 
 use super::{change, first_user};
@@ -17,10 +17,10 @@ use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::{member_of, require_upgrade};
-use crate::request::{Body, Paging, Query, Reply, check_bounds, next_cursor, page_limit, run_to_completion};
+use crate::request::{Body, Paging, Query, Reply, check_bounds, run_to_completion};
+use crate::routes::settings::names;
 use crate::settings::{USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
 use crate::tenancy::allowance::Allowance;
-use crate::tenancy::contents::{Inventory, Kind};
 use crate::tenancy::{Name, View};
 use crate::warning::Warning;
 
@@ -32,9 +32,8 @@ pub async fn list(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     view: View,
-    Query(Paging { cursor, limit }): Query<Paging>,
+    Query(paging): Query<Paging>,
 ) -> Reply<UserPage> {
-    let limit = page_limit(limit);
     let member = member_of(&node)?;
     let has_users = member.broker.state().settings().user_count() > 0;
     let first_user = if has_users || caller.admission.tenant().is_some() {
@@ -42,18 +41,8 @@ pub async fn list(
     } else {
         Some(first_user::impact(&node, &member).await)
     };
-    let (page, next) = match view.tenant() {
-        Some(tenant) => {
-            let find =
-                |settings: &state::Settings, name: &str| Some((name.into(), settings.user(name)?.clone()));
-            Inventory::new(&member, tenant).page(Kind::User, cursor, limit, find).await
-        }
-        None => {
-            let page = member.broker.state().settings().users(cursor.as_deref(), limit);
-            let next = next_cursor(&page, limit);
-            (page, next)
-        }
-    };
+    let (page, next) =
+        names::page(&member, &view, paging, SettingsTable::Users, Settings::user_count, Settings::user).await;
     let now_ms = member.broker.clock().now_ms();
     let grace_s = |name: &str| {
         Some(member.broker.state().settings().previous_credentials(name)?.1.saturating_sub(now_ms) / 1_000)

@@ -530,6 +530,10 @@ impl Settings {
         self.flows.revision()
     }
 
+    pub fn user_group_count(&self) -> usize {
+        self.groups.all().len()
+    }
+
     pub fn user_group(&self, name: &str) -> Option<&UserGroup> {
         self.groups.all().get(name)
     }
