@@ -130,6 +130,12 @@ fn no_key_of_the_configuration_shows_a_secret() {
             base.iter().filter(|(name, _)| *name != variable(&key)).cloned().collect();
         // These keys are only read if their section is in use.
         match key.rsplit_once('.') {
+            Some((section, "rsa_cert_file")) => {
+                environment.push(good(&format!("{section}.rsa_key_file"), &cert))
+            }
+            Some((section, "rsa_key_file")) => {
+                environment.push(good(&format!("{section}.rsa_cert_file"), &cert))
+            }
             Some(("auth.http", "ca_file")) => environment.push(good("auth.http.url", "https://127.0.0.1:1/")),
             Some(("auth.http", _)) => environment.push(good("auth.http.url", "http://127.0.0.1:1/")),
             Some(("auth.database", _)) => environment.extend([

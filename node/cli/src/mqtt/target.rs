@@ -52,6 +52,8 @@ fn config(args: &TlsArgs) -> Result<Arc<ClientConfig>, Failure> {
                 section: "",
                 cert_file: args.cert_file.clone(),
                 key_file: args.key_file.clone(),
+                rsa_cert_file: None,
+                rsa_key_file: None,
                 ca_file: None,
                 crl_file: None,
                 require_client_cert: false,

@@ -47,6 +47,8 @@ impl ApiConfig {
             section: "api",
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),
+            rsa_cert_file: None,
+            rsa_key_file: None,
             ca_file: None,
             crl_file: None,
             require_client_cert: false,

@@ -102,6 +102,12 @@ section! {
         /// Unencrypted PEM private key for cert_file.
         #[applies(NewConnections)]
         key_file: Option<PathBuf> = None;
+        /// PEM chain of an RSA certificate, for clients that cannot use an ECDSA cert_file. Reloaded like cert_file.
+        #[applies(NewConnections)]
+        rsa_cert_file: Option<PathBuf> = None;
+        /// Unencrypted PEM private key for rsa_cert_file.
+        #[applies(NewConnections)]
+        rsa_key_file: Option<PathBuf> = None;
         /// PEM CA bundle for verifying client certificates (mutual TLS). When set, a certificate is
         /// requested, and clients with an invalid one are rejected. Empty: none is requested.
         #[applies(NewConnections)]
@@ -175,6 +181,8 @@ impl TlsConfig {
             section,
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),
+            rsa_cert_file: self.rsa_cert_file.clone(),
+            rsa_key_file: self.rsa_key_file.clone(),
             ca_file: self.ca_file.clone(),
             crl_file: self.crl_file.clone(),
             require_client_cert: self.require_client_cert,

@@ -80,6 +80,8 @@ fn asking(root: &Authority, lists: Option<&str>) -> Asking {
         section: "listeners.tls",
         cert_file: write(dir.path(), "cert", &own.cert.pem()),
         key_file: write(dir.path(), "key", &own.signing_key.serialize_pem()),
+        rsa_cert_file: None,
+        rsa_key_file: None,
         ca_file: write(dir.path(), "ca", &root.pem()),
         crl_file: lists.and_then(|lists| write(dir.path(), "crl", lists)),
         require_client_cert: true,

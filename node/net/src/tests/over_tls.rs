@@ -90,6 +90,8 @@ fn acceptor(dir: &Path, record_max_bytes: u16) -> (Arc<Acceptor>, CertificateDer
         section: "listeners.tls",
         cert_file: write("cert", own.cert.pem()),
         key_file: write("key", own.signing_key.serialize_pem()),
+        rsa_cert_file: None,
+        rsa_key_file: None,
         ca_file: None,
         crl_file: None,
         require_client_cert: false,

@@ -51,6 +51,8 @@ fn fixtures() -> impl Iterator<Item = Fixture> {
             section: "listeners.tls",
             cert_file: Some(dir.path().join("cert")),
             key_file: Some(dir.path().join("key")),
+            rsa_cert_file: None,
+            rsa_key_file: None,
             ca_file: None,
             crl_file: None,
             require_client_cert: false,

@@ -6,8 +6,8 @@ use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
-use rustls::server::NoServerSessionStorage;
-use rustls::sign::SingleCertAndKey;
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use util::env;
 
 use super::files::Written;
@@ -154,6 +154,19 @@ impl Acceptor {
     }
 }
 
+/// In order of preference.
+#[derive(Debug)]
+struct ServerKeys(Vec<Arc<CertifiedKey>>);
+
+impl ResolvesServerCert for ServerKeys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        // rustls has already removed the schemes that none of the client's cipher suites allows.
+        let usable =
+            self.0.iter().find(|certified| certified.key.choose_scheme(hello.signature_schemes()).is_some());
+        usable.or(self.0.first()).cloned()
+    }
+}
+
 fn build(
     files: &TlsFiles,
     kind: Kind,
@@ -163,18 +176,20 @@ fn build(
     // Set explicitly, because a process-wide default would depend on what else is linked.
     let provider = Arc::new(aws_lc_rs::default_provider());
     let certified = files.certified_key(&provider)?;
+    let rsa = files.rsa_key(&provider)?;
     let summary = certified.end_entity_cert().map(|der| CertificateSummary::parse(der)).unwrap_or_default();
     let verifier = files.client_verifier(&provider)?;
     let unusable = |error: rustls::Error| files.error("bind", format!("cannot configure TLS: {error}"));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(unusable)?;
-    let chain = certified.cert.clone();
+    let keys = ServerKeys([certified].into_iter().chain(rsa).map(Arc::new).collect());
+    let chain: Vec<_> = keys.0.iter().flat_map(|key| key.cert.clone()).collect();
     let builder = match verifier.clone() {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    let mut config = builder.with_cert_resolver(Arc::new(keys));
     // A client that offers only other protocols is refused. One that offers none is accepted.
     config.alpn_protocols = vec![match kind {
         Kind::Tcp => b"mqtt".to_vec(),

@@ -25,6 +25,9 @@ pub struct TlsFiles {
     pub cert_file: Option<PathBuf>,
     /// The private key of the first certificate.
     pub key_file: Option<PathBuf>,
+    /// A second chain and key, for clients that cannot use the first.
+    pub rsa_cert_file: Option<PathBuf>,
+    pub rsa_key_file: Option<PathBuf>,
     /// The authorities that sign clients' certificates. Without it, clients are not asked for one.
     pub ca_file: Option<PathBuf>,
     /// Revocation lists (CRL), one of each of these authorities and of the intermediate ones. Without it,
@@ -53,12 +56,20 @@ pub struct TlsFileError {
 }
 
 /// The state of the files when they were read.
-pub(super) type Written = [Stamp; 4];
+pub(super) type Written = [Stamp; 6];
 
 impl TlsFiles {
     /// The state of the files now.
     pub(super) fn written(&self) -> Written {
-        [&self.cert_file, &self.key_file, &self.ca_file, &self.crl_file].map(|path| stamp(path.as_deref()))
+        [
+            &self.cert_file,
+            &self.key_file,
+            &self.rsa_cert_file,
+            &self.rsa_key_file,
+            &self.ca_file,
+            &self.crl_file,
+        ]
+        .map(|path| stamp(path.as_deref()))
     }
 
     pub(super) fn error(&self, key: &'static str, what: impl Into<String>) -> TlsFileError {
@@ -110,6 +121,27 @@ impl TlsFiles {
                 )
             }
         })
+    }
+
+    /// The certificates in `rsa_cert_file` with their key.
+    pub(super) fn rsa_key(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, TlsFileError> {
+        if self.rsa_cert_file.is_none() && self.rsa_key_file.is_none() {
+            return Ok(None);
+        }
+        let files = Self {
+            cert_file: self.rsa_cert_file.clone(),
+            key_file: self.rsa_key_file.clone(),
+            ..self.clone()
+        };
+        let certified = files.certified_key(provider).map_err(|error| {
+            self.error(if error.key == "cert_file" { "rsa_cert_file" } else { "rsa_key_file" }, error.what)
+        })?;
+        if certified.key.algorithm() != rustls::SignatureAlgorithm::RSA {
+            return Err(
+                self.error("rsa_key_file", "is not an RSA key: issue one with `rookery tls node --rsa`")
+            );
+        }
+        Ok(Some(certified))
     }
 
     /// The verifier of client certificates; `None`: clients are not asked for one.
