@@ -1,9 +1,11 @@
 //! Certificates for tests, signed by an authority that exists only in this process.
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
@@ -20,6 +22,14 @@ pub const CERT_FILE: &str = "server.pem";
 pub const KEY_FILE: &str = "server.key";
 /// Written only by tests that use revocation lists.
 pub const CRL_FILE: &str = "crl.pem";
+
+/// Decades either way, because some tests move a node's clock.
+const ALWAYS: Range<i64> = -400_000..800_000;
+
+fn in_hours(hours: i64) -> SystemTime {
+    let distance = Duration::from_secs(hours.unsigned_abs() * 3_600);
+    if hours < 0 { SystemTime::now() - distance } else { SystemTime::now() + distance }
+}
 
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -57,8 +67,14 @@ impl Authority {
 
     /// As [`Self::issue`], with an organizational unit in the subject.
     pub fn issue_in_unit(&self, name: &str, unit: Option<&str>) -> Issued {
+        self.issue_valid(name, unit, ALWAYS)
+    }
+
+    /// As [`Self::issue_in_unit`], valid in this period of hours from now.
+    pub fn issue_valid(&self, name: &str, unit: Option<&str>, hours: Range<i64>) -> Issued {
         let names = ["localhost", "127.0.0.1", "*.mqtt.localhost"].map(str::to_owned);
         let mut params = CertificateParams::new(names).expect("names");
+        (params.not_before, params.not_after) = (in_hours(hours.start).into(), in_hours(hours.end).into());
         params.distinguished_name.push(DnType::CommonName, name);
         if let Some(unit) = unit {
             params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
@@ -76,6 +92,11 @@ impl Authority {
 
     /// A revocation list with these certificates, PEM.
     pub fn revoke(&self, revoked: &[&Issued]) -> String {
+        self.revoke_valid(revoked, ALWAYS)
+    }
+
+    /// As [`Self::revoke`], valid in this period of hours from now.
+    pub fn revoke_valid(&self, revoked: &[&Issued], hours: Range<i64>) -> String {
         let revoked = revoked.iter().map(|issued| RevokedCertParams {
             serial_number: issued.serial.into(),
             revocation_time: date_time_ymd(2024, 1, 1),
@@ -83,8 +104,8 @@ impl Authority {
             invalidity_date: None,
         });
         let params = CertificateRevocationListParams {
-            this_update: date_time_ymd(2024, 1, 1),
-            next_update: date_time_ymd(2100, 1, 1),
+            this_update: in_hours(hours.start).into(),
+            next_update: in_hours(hours.end).into(),
             crl_number: 1.into(),
             issuing_distribution_point: None,
             revoked_certs: revoked.collect(),

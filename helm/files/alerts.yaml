@@ -303,6 +303,20 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renew it: the node reloads it automatically, without dropping connections."
+      - alert: RookeryRenewalDue
+        expr: rookery_expiring{kind!="certificate"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses a {{ $labels.kind }} that is due for renewal. Run `rookery tls status` to find it."
+      - alert: RookeryCertificateRefused
+        expr: rookery_tls_reload_successful == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The changed TLS files of {{ $labels.listener }} on {{ $labels.instance }} are unusable, and the previous ones last only until a restart. Run `rookery config reload` to see the error."
       - alert: RookeryConfigRefused
         expr: rookery_config_last_reload_successful == 0
         for: 5m

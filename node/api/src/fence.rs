@@ -31,6 +31,7 @@ const WITHOUT_LEASE: &[&str] = &[
     "listNodes",
     "getNode",
     "listListeners",
+    "listExpiries",
     "listClients",
     "getClient",
     "listClientEvents",

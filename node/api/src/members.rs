@@ -62,6 +62,15 @@ impl Names {
         )
     }
 
+    /// Includes the nodes that are down.
+    pub fn of_members(member: &Member) -> Self {
+        Self(member.raft.status().members().map(|peer| (peer.node, peer.name.clone())).collect())
+    }
+
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.0.keys().copied().collect()
+    }
+
     pub fn of(&self, node: NodeId) -> String {
         self.0.get(&node).cloned().unwrap_or_else(|| format!("{node:016x}"))
     }

@@ -38,8 +38,8 @@ pub use pipe::{Piped, serve, serve_websocket};
 pub use proxy::{ForwardedHeader, ForwardedPolicy, ProxySources};
 pub use server::Server;
 pub use tls::{
-    Acceptor, Loaded, RECORD_BYTES, TenantDomain, TicketKey, TicketKeySet, TicketKeys, TlsFileError,
-    TlsFiles, hello,
+    Acceptor, Loaded, RECORD_BYTES, Role as TlsRole, TenantDomain, TicketKey, TicketKeySet, TicketKeys,
+    TlsFileError, TlsFiles, Validity, hello,
 };
 pub use websocket::{AllowedOrigin, OriginPolicy};
 

@@ -147,10 +147,11 @@ async fn prepare_certificates(
 async fn renew_certificates(node: &Node) {
     let _no_reload_meanwhile = node.configuration().turn.lock().await;
     for acceptor in node.acceptors() {
-        let reading = acceptor.clone();
+        let (reading, reported) = (acceptor.clone(), acceptor.failure());
         match env::blocking(move || reading.is_outdated().then(|| reading.reload())).await {
             None => {}
             Some(Ok(())) => renewed(acceptor),
+            Some(Err(error)) if reported.as_ref() == Some(&error) => {}
             Some(Err(error)) => error!(%error, "cannot reload certificates; keeping the previous ones"),
         }
     }

@@ -15,6 +15,9 @@ pub struct Live {
     pub nodes: Vec<LiveNode>,
     /// Active alarms, critical ones first.
     pub alarms: Vec<Alarm>,
+    /// The certificate, revocation list or API key that expires first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_expiry: Option<super::expiries::Expiry>,
     /// Only with `archive.url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<super::archive::ArchiveStatus>,
@@ -66,6 +69,10 @@ pub struct LiveNode {
     pub memory_bytes: Option<u64>,
     pub memory: Option<LiveMemory>,
     pub disk_free_bytes: Option<u64>,
+    /// Size of the stored messages and their index.
+    pub backlog_bytes: Option<u64>,
+    /// The disk budget for them.
+    pub backlog_budget_bytes: Option<u64>,
     /// Raft log entries that the node has not applied yet.
     pub log_lag: Option<u64>,
 }

@@ -8,6 +8,7 @@ mod cluster;
 pub(super) mod configuration;
 mod dead_letters;
 mod delayed;
+pub(super) mod expiries;
 pub(super) mod flows;
 mod groups;
 mod jobs;
@@ -203,6 +204,8 @@ fn nodes() -> Vec<Route> {
         get(VIEWER, "/api/v1/listeners", nodes::listeners)
             .at_any_level()
             .named("listListeners", "List the MQTT listeners of all nodes"),
+        get(VIEWER, "/api/v1/expiries", expiries::list)
+            .named("listExpiries", "List when certificates, revocation lists and API keys expire"),
         get(OPERATOR, "/api/v1/config", configuration::show)
             .at_any_level()
             .named("getConfig", "Get a node's running configuration, with the source of each value")

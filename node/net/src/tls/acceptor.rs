@@ -11,6 +11,7 @@ use rustls::sign::CertifiedKey;
 use util::env;
 
 use super::files::Written;
+use super::inventory::{Inventory, Role, Validity};
 use super::session::{Session, fragment_size};
 use super::summary::CertificateSummary;
 use super::tickets::{TicketPolicy, Ticketer};
@@ -25,8 +26,10 @@ pub struct Acceptor {
     kind: Kind,
     ticket_keys: Arc<TicketKeys>,
     settings: RwLock<Arc<Settings>>,
-    /// The files that were read last, whether or not they could be used.
+    /// The files in use.
     read: Mutex<(TlsFiles, Written)>,
+    /// Why their changed contents are not.
+    failure: Mutex<Option<TlsFileError>>,
 }
 
 /// What is derived from the files.
@@ -39,6 +42,7 @@ struct Settings {
     /// When `chain` replaced another one, Unix time; 0 if it is the first of this process.
     renewed_at_ms: u64,
     summary: CertificateSummary,
+    inventory: Inventory,
 }
 
 /// Files that are valid, and not in use yet.
@@ -80,6 +84,7 @@ impl Acceptor {
             ticket_keys,
             settings: RwLock::new(settings),
             read: Mutex::new((files, written)),
+            failure: Mutex::default(),
         }))
     }
 
@@ -96,6 +101,7 @@ impl Acceptor {
     pub fn put(&self, Loaded { files, written, settings }: Loaded) {
         *self.read.lock() = (files, written);
         *self.settings.write() = settings;
+        *self.failure.lock() = None;
     }
 
     /// Reads the files again, for new connections. Blocks.
@@ -103,20 +109,26 @@ impl Acceptor {
     /// # Errors
     /// As [`Acceptor::load`]; the files that were loaded before stay in use.
     pub fn reload(&self) -> Result<(), TlsFileError> {
-        let files = {
-            let mut read = self.read.lock();
-            // Files that cannot be used are reported once.
-            read.1 = read.0.written();
-            read.0.clone()
-        };
-        self.put(self.prepare(files)?);
+        let files = self.read.lock().0.clone();
+        self.put(self.prepare(files).inspect_err(|error| *self.failure.lock() = Some(error.clone()))?);
         Ok(())
     }
 
-    /// Whether a file has changed since the files were read. Blocks.
+    /// Whether the files need a reload. A failed one is retried: permissions get fixed, and certificates become valid.
+    /// Blocks.
     pub fn is_outdated(&self) -> bool {
         let (files, written) = self.read.lock().clone();
-        files.written() != written
+        files.written() != written || self.failure.lock().is_some()
+    }
+
+    /// Why the files on disk are not in use.
+    pub fn failure(&self) -> Option<TlsFileError> {
+        self.failure.lock().clone()
+    }
+
+    /// The certificates and revocation lists in use.
+    pub fn inventory(&self) -> Vec<Validity> {
+        self.settings.read().inventory.items.clone()
     }
 
     /// The section of the configuration for this listener.
@@ -138,9 +150,13 @@ impl Acceptor {
         Arc::new(config)
     }
 
-    /// When the certificate for new connections expires, Unix time in seconds.
+    /// When the first of the certificates that clients are sent expires, Unix time in seconds.
     pub fn expires_at_s(&self) -> i64 {
-        self.settings.read().summary.expires_at_s
+        let sent = self
+            .inventory()
+            .into_iter()
+            .filter(|item| matches!(item.role, Role::Certificate | Role::Intermediate));
+        sent.map(|item| item.until_s).min().unwrap_or(0)
     }
 
     /// A host that the certificate is valid for: one of `preferred`, if possible.
@@ -167,6 +183,30 @@ impl ResolvesServerCert for ServerKeys {
     }
 }
 
+/// At startup there is nothing better to keep, and what an expired list revokes must stay revoked.
+fn check_validity(
+    files: &TlsFiles,
+    inventory: &Inventory,
+    previous: Option<&Settings>,
+) -> Result<(), TlsFileError> {
+    let now_s = (env::wall_ms() / 1_000) as i64;
+    if let Some((key, defect)) =
+        previous.and_then(|previous| inventory.regression(&previous.inventory, now_s))
+    {
+        return Err(files.error(key, format!("{defect}, so clients could not connect: replace the file")));
+    }
+    for list in
+        inventory.items.iter().filter(|item| item.role == Role::RevocationList && item.until_s <= now_s)
+    {
+        tracing::warn!(
+            authority = %list.subject,
+            "{}.crl_file: a revocation list has expired; client certificates from its CA are refused until it is updated",
+            files.section
+        );
+    }
+    Ok(())
+}
+
 fn build(
     files: &TlsFiles,
     kind: Kind,
@@ -178,7 +218,11 @@ fn build(
     let certified = files.certified_key(&provider)?;
     let rsa = files.rsa_key(&provider)?;
     let summary = certified.end_entity_cert().map(|der| CertificateSummary::parse(der)).unwrap_or_default();
-    let verifier = files.client_verifier(&provider)?;
+    let mut inventory = Inventory::default();
+    inventory.add_chain("cert_file", &certified.cert);
+    inventory.add_chain("rsa_cert_file", rsa.as_ref().map_or(&[], |rsa| &rsa.cert));
+    let verifier = files.client_verifier(&provider, &mut inventory)?;
+    check_validity(files, &inventory, previous)?;
     let unusable = |error: rustls::Error| files.error("bind", format!("cannot configure TLS: {error}"));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -210,5 +254,5 @@ fn build(
         config.send_tls13_tickets = 0;
         None
     };
-    Ok(Settings { config: Arc::new(config), tickets, chain, renewed_at_ms, summary })
+    Ok(Settings { config: Arc::new(config), tickets, chain, renewed_at_ms, summary, inventory })
 }

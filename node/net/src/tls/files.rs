@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use auth::{Stamp, stamp};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateRevocationListDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys, RootCertStore};
-use util::env;
 use util::pem::{self, BadPem};
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use zeroize::Zeroizing;
+
+use super::inventory::Inventory;
 
 /// The server's certificate and key, and the authorities that it trusts. All files are PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,6 +148,7 @@ impl TlsFiles {
     pub(super) fn client_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
+        inventory: &mut Inventory,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsFileError> {
         let Some(ca_file) = &self.ca_file else {
             if self.require_client_cert {
@@ -166,17 +167,24 @@ impl TlsFiles {
             self.error("ca_file", format!("{} cannot be used: {error}", ca_file.display()))
         };
         let mut roots = RootCertStore::empty();
-        for certificate in self.read("ca_file", ca_file, pem::certificates)? {
+        let cas = self.read("ca_file", ca_file, pem::certificates)?;
+        let lists = self
+            .crl_file
+            .as_deref()
+            .map(|path| self.read("crl_file", path, pem::revocation_lists))
+            .transpose()?;
+        inventory.add_trust(&cas, lists.as_deref().unwrap_or_default());
+        for certificate in cas {
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
         let mut builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         if !self.require_client_cert {
             builder = builder.allow_unauthenticated();
         }
-        if let Some(crl_file) = &self.crl_file {
+        if let Some(lists) = lists {
             // Every certificate of a client's chain must be known not to be revoked. One whose authority has
             // no list here, or an outdated one, is refused.
-            builder = builder.with_crls(self.revocation_lists(crl_file)?).enforce_revocation_expiration();
+            builder = builder.with_crls(lists).enforce_revocation_expiration();
         }
         builder.build().map(Some).map_err(|error| match (&error, &self.crl_file) {
             (VerifierBuilderError::InvalidCrl(why), Some(crl_file)) => self.error(
@@ -185,31 +193,6 @@ impl TlsFiles {
             ),
             _ => unusable(&error),
         })
-    }
-
-    /// Logs which lists are outdated, and uses them all the same: what they revoke stays revoked.
-    fn revocation_lists(
-        &self,
-        path: &Path,
-    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFileError> {
-        const KEY: &str = "crl_file";
-        let lists = self.read(KEY, path, pem::revocation_lists)?;
-        let now_s = i64::try_from(env::wall_ms() / 1000).unwrap_or(i64::MAX);
-        for list in &lists {
-            // The verifier reports lists that cannot be read.
-            let Ok((_, list)) = CertificateRevocationList::from_der(list) else { continue };
-            let next_update = list.next_update().filter(|time| time.timestamp() <= now_s);
-            if let Some(outdated) = next_update {
-                tracing::warn!(
-                    authority = %list.issuer(),
-                    next_update = %outdated,
-                    "{}.{KEY}: a revocation list has expired; client certificates from its CA are refused \
-                     until it is updated",
-                    self.section
-                );
-            }
-        }
-        Ok(lists)
     }
 
     /// Reads and parses a file.

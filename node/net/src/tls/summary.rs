@@ -6,8 +6,6 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 #[derive(Debug, Default)]
 pub(super) struct CertificateSummary {
-    /// Unix time in seconds; 0: unknown.
-    pub expires_at_s: i64,
     /// The DNS names and IP addresses among its subject alternative names.
     hosts: Vec<String>,
 }
@@ -18,7 +16,7 @@ impl CertificateSummary {
         let extension = certificate.subject_alternative_name().ok().flatten();
         let names = extension.iter().flat_map(|extension| &extension.value.general_names);
         let hosts = names.filter_map(host).collect();
-        Self { expires_at_s: certificate.validity().not_after.timestamp(), hosts }
+        Self { hosts }
     }
 
     /// The first of `preferred` that the certificate is valid for, or else its first name without a wildcard.

@@ -206,14 +206,44 @@ const KINDS: &[Kind] = &[
     shared(
         "certificate_expires",
         Warning,
-        "The certificate of a listener or the API expires within 14 days.",
+        "The certificate of a listener or the API expires within 14 days, or an intermediate within up to 90.",
         "how-to/tls.md#certificate-renewal",
     ),
     shared(
         "certificate_expired",
         Critical,
-        "The certificate of a listener or the API has expired.",
+        "A certificate in the chain of a listener or the API has expired.",
         "how-to/tls.md#certificate-renewal",
+    ),
+    shared(
+        "certificate_refused",
+        Warning,
+        "A TLS file has changed but is unusable, so the node keeps the previous one.",
+        "how-to/tls.md#certificate-renewal",
+    ),
+    shared(
+        "ca_expires",
+        Warning,
+        "A CA for client certificates expires within up to 90 days, or has expired.",
+        "how-to/tls.md#expiry",
+    ),
+    shared(
+        "crl_expires",
+        Warning,
+        "A revocation list is in the last third of its validity, and expires within 14 days.",
+        "how-to/tls.md#expiry",
+    ),
+    shared(
+        "crl_expired",
+        Critical,
+        "A revocation list has expired, so the clients of its CA are refused.",
+        "how-to/tls.md#expiry",
+    ),
+    shared(
+        "api_key_expires",
+        Warning,
+        "An API key expires within 14 days, or expired within the last day.",
+        "how-to/tls.md#expiry",
     ),
     shared(
         "tenant_at_quota",

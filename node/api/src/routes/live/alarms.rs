@@ -7,13 +7,14 @@ use broker::{BacklogStats, UNREADABLE_REMEDY};
 use server::{Member, Node};
 use session::overload::Level;
 use state::{DropReason, Resource, flow_of_queue};
-use util::env;
 
 use super::alarm_catalog;
 use super::track::Track;
 use super::vitals::Totals;
+use crate::expiries::Expiry;
 use crate::live::{Alarm, Severity};
 use crate::queues::QueueInfo;
+use crate::routes::expiries::{self, API_KEY, CLIENT_CA, CRL};
 use crate::routes::queues::{is_nearly_full, usage_ratio};
 
 /// With less than this many times `node.disk_free_min_bytes`, a disk counts as nearly full.
@@ -22,8 +23,8 @@ const DISK_LOW: u64 = 16;
 const MEMORY_HIGH: f64 = 0.85;
 const CONNECTIONS_HIGH: f64 = 0.9;
 const BACKLOG_HIGH: f64 = 0.8;
-/// Certificates that end within this time are reported, seconds.
-const CERTIFICATE_S: i64 = 14 * 24 * 3600;
+/// API keys that are reported by name.
+const KEYS_MAX: usize = 20;
 /// A node counts as cut off after this time without a lease, milliseconds.
 const CUT_OFF_MS: u64 = 1_500;
 /// Messages may wait so long for the target of a flow, milliseconds.
@@ -281,27 +282,56 @@ fn clock(node: &Node) -> Option<Alarm> {
     Some(warning("clock_skew", text, help).at(node.clock_skew().ms() as f64 / 1e3))
 }
 
-fn certificates(node: &Node) -> Vec<Alarm> {
-    let (name, now_s) = (&node.info().name, (env::wall_ms() / 1_000) as i64);
-    let soon = node.acceptors().iter().filter_map(|acceptor| {
-        let (section, left_s) = (acceptor.section(), acceptor.expires_at_s() - now_s);
-        let help = "replace the file: the node reloads it automatically, without dropping connections";
-        let alarm = if left_s <= 0 {
-            let text = format!("the {section} certificate on {name} has expired");
-            critical("certificate_expired", text, help)
-        } else if left_s < CERTIFICATE_S {
-            let left = lasting(left_s.unsigned_abs());
-            warning(
-                "certificate_expires",
-                format!("the {section} certificate on {name} expires in {left}"),
-                help,
-            )
-        } else {
-            return None;
-        };
-        Some(alarm.about(section).at(left_s as f64))
+fn certificates(node: &Node) -> impl Iterator<Item = Alarm> {
+    let failures = node.acceptors().iter().filter_map(|acceptor| acceptor.failure()).map(|failure| {
+        let text = format!("{} cannot load its changed TLS files: {failure}", node.info().name);
+        let help = "the previous files stay in use only until the node restarts: fix the new ones";
+        warning("certificate_refused", text, help).about(failure.section)
     });
-    soon.collect()
+    expiries::of_files(node).into_iter().filter_map(|file| expiry(&file, expiries::now_s())).chain(failures)
+}
+
+pub fn of_keys(member: &Member) -> impl Iterator<Item = Alarm> {
+    expiries::of_keys(member).into_iter().filter_map(|key| expiry(&key, expiries::now_s())).take(KEYS_MAX)
+}
+
+fn expiry(
+    Expiry { expires_at_s, alarm_at_s, kind, source, name, nodes }: &Expiry,
+    now_s: i64,
+) -> Option<Alarm> {
+    if now_s < *alarm_at_s {
+        return None;
+    }
+    let left_s = expires_at_s - now_s;
+    let ends = if left_s > 0 {
+        format!("expires in {}", lasting(left_s.unsigned_abs()))
+    } else {
+        "has expired".to_owned()
+    };
+    let subject = source.rsplit_once('.').map_or(name.as_str(), |(section, _)| section);
+    let text = |noun: &str| format!("the {subject} {noun} on {} {ends}: {name}", nodes.join(", "));
+    let help = "replace the file: the node reloads it automatically, without dropping connections";
+    let alarm = match (kind.as_str(), left_s > 0) {
+        (API_KEY, _) => warning(
+            "api_key_expires",
+            format!("API key {name} {ends}"),
+            "create a new key for its users, then remove this one",
+        ),
+        (CLIENT_CA, _) => warning(
+            "ca_expires",
+            text("client CA"),
+            "add a new CA to the file, reissue the client certificates, then remove the old CA",
+        ),
+        (CRL, true) => warning("crl_expires", text("revocation list"), help),
+        (CRL, false) => critical(
+            "crl_expired",
+            text("revocation list"),
+            "all clients of this CA are refused until you replace the file",
+        ),
+        (_, true) => warning("certificate_expires", text("certificate"), help),
+        (_, false) => critical("certificate_expired", text("certificate"), help),
+    };
+    Some(alarm.about(subject).at(left_s as f64))
 }
 
 /// Targets and errors are private: this has none of them.

@@ -169,11 +169,14 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     let asked: Vec<NodeId> = member.broker.state().cluster().live_nodes().map(|(node, ..)| node).collect();
     let (answers, _) = ask::<Vitals>(node, member, asked, &Question::Vitals).await;
     let answered: Vec<NodeId> = answers.iter().map(|(node, _)| *node).collect();
+    let of_files = answers.iter().filter_map(|(_, vitals)| vitals.next_expiry.clone());
+    let next_expiry = of_files.chain(super::expiries::of_keys(member)).min();
     for (of, vitals) in answers {
         tracks.entry(of).or_default().add(vitals);
     }
     let of_queues = member.clone();
     let mut alarms = env::blocking(move || alarms::of_queues(&super::queues::all(&of_queues))).await;
+    alarms.extend(alarms::of_keys(member));
     let status = member.raft.status();
     tracks.retain(|node, _| status.members().any(|member| member.node == *node));
     let (leader, cut_off) = (member.raft.leadership().present_leader(), is_cut_off(member));
@@ -220,7 +223,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
         queued_messages: member.broker.backlogs.stats().offline_messages,
     };
     let archive = node.standby().map(|_| super::archive::status(node));
-    Live { at_ms: env::wall_ms(), cluster, nodes, alarms, archive }
+    Live { at_ms: env::wall_ms(), cluster, nodes, alarms, next_expiry, archive }
 }
 
 /// Adds what the node has said. `end`: the last log entry.
@@ -243,6 +246,8 @@ fn report(node: LiveNode, track: &Track, vitals: &Vitals, end: u64) -> LiveNode 
         memory_bytes: Some(vitals.memory_bytes),
         memory: vitals.memory.clone(),
         disk_free_bytes: Some(vitals.disk_free_bytes),
+        backlog_bytes: vitals.backlog_bytes,
+        backlog_budget_bytes: vitals.backlog_budget_bytes,
         log_lag: Some(end.saturating_sub(vitals.applied)),
         ..node
     }

@@ -15,8 +15,10 @@ use util::durations::Durations;
 use util::env;
 
 use super::alarms;
+use crate::expiries::Expiry;
 use crate::live::{Alarm, LiveMemory};
 use crate::origin::api_url;
+use crate::routes::expiries;
 
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 
@@ -40,6 +42,9 @@ pub struct Vitals {
     pub memory_bytes: u64,
     pub memory: Option<LiveMemory>,
     pub disk_free_bytes: u64,
+    pub backlog_bytes: Option<u64>,
+    pub backlog_budget_bytes: Option<u64>,
+    pub next_expiry: Option<Expiry>,
     /// The last log entry that the node has applied.
     pub applied: u64,
     pub totals: Totals,
@@ -76,6 +81,7 @@ impl Vitals {
     pub fn of(node: &Arc<Node>, member: &Arc<Member>) -> Self {
         // The state must not stay locked while the rest is read.
         let sessions = member.broker.state().cluster().claims_of(node.id()) as u64;
+        let backlog = member.broker.backlogs.stats();
         Self {
             at_ms: env::boot_ms(),
             started_at_s: node.lifecycle().started_at_s(),
@@ -86,6 +92,9 @@ impl Vitals {
             memory_bytes: node.overload().memory_bytes().0,
             memory: Some(memory(&member.broker.node.memory.usage())),
             disk_free_bytes: node.disk().free_bytes(),
+            backlog_bytes: Some(backlog.bytes + backlog.index_bytes),
+            backlog_budget_bytes: Some(backlog.budget_bytes),
+            next_expiry: expiries::of_files(node).into_iter().next(),
             applied: member.raft.applied_index(),
             totals: Totals::of(node, member),
             publishes: publish_times(member),

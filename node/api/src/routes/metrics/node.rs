@@ -1,5 +1,6 @@
 //! Metrics of the process: resources, configuration, overload and authentication.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use accounting::{Category, Class, MemoryUsage};
@@ -11,6 +12,7 @@ use server::{LoginCaches, Node};
 use session::overload::Level;
 
 use super::family::{Family, Series};
+use crate::routes::expiries;
 
 /// Reads a counter of the authenticators; sets nothing if none has it.
 fn counted(node: &Node, count: Count, to: &mut Series) {
@@ -77,7 +79,7 @@ pub(super) const FAMILIES: &[Entry] = &[
     ),
     Entry::gauge(
         "rookery_tls_certificate_expiry_timestamp_seconds",
-        "Expiry time of the listener's certificate, as a Unix timestamp",
+        "Earliest expiry time in the listener's certificate chains, as a Unix timestamp",
         |node, to| {
             for acceptor in node.acceptors() {
                 to.set_of([acceptor.section()], acceptor.expires_at_s() as f64);
@@ -85,6 +87,17 @@ pub(super) const FAMILIES: &[Entry] = &[
         },
     )
     .by(&["listener"]),
+Entry::gauge("rookery_tls_reload_successful", "0 if the listener's TLS files have changed but are unusable", |node, to| {
+for acceptor in node.acceptors() { to.set_of([acceptor.section()], acceptor.failure().is_none()); }
+}).by(&["listener"]),
+Entry::gauge("rookery_expiring", "Certificates, revocation lists and API keys that are due for renewal or have expired", |node, to| {
+let keys = node.member().map(|member| expiries::of_keys(&member)).unwrap_or_default();
+let mut counts = BTreeMap::from([(expiries::API_KEY.to_owned(), 0)]);
+for expiry in expiries::of_files(node).into_iter().chain(keys) {
+*counts.entry(expiry.kind).or_default() += u64::from(expiry.alarm_at_s <= expiries::now_s());
+}
+for (kind, count) in counts { to.set_of([kind.as_str()], count); }
+}).by(&["kind"]),
     Entry::gauge(
         "rookery_overload_level",
         "Overload level. 0: normal; 1: shrinking windows; 2: accepts paused; 3: refusing clients",

@@ -1,0 +1,95 @@
+//! Nothing expires unannounced, and a file that would lock clients out replaces no working one.
+
+use std::fs;
+use std::sync::Arc;
+
+use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster};
+use cluster_tests::http;
+use cluster_tests::login::connect_as;
+use cluster_tests::mqtt::{Options, Transport};
+use cluster_tests::tls::{self, Authority, CRL_FILE, authority};
+use cluster_tests::wait::eventually;
+
+/// A node with a revocation list that is valid in these hours from now.
+fn start(hours: std::ops::Range<i64>) -> Cluster {
+    let mut cluster = Cluster::start(1);
+    let (ca, crl) = (cluster.ca_file(), cluster.path().join(CRL_FILE));
+    fs::write(&crl, authority().revoke_valid(&[], hours)).expect("written");
+    cluster.node(1).stop();
+    cluster.node(1).configure_tls(&format!("ca_file = {ca:?}\ncrl_file = {crl:?}"));
+    cluster.restart(1);
+    cluster
+}
+
+fn reload(cluster: &Cluster) -> (u16, String) {
+    http::post(cluster.api(1), "/api/v1/config/reload", "").expect("a response")
+}
+
+fn await_alarm(cluster: &Cluster, code: &str, is_raised: bool) {
+    eventually(code, 2 * AGREE_TIMEOUT, || {
+        let (_, live) = http::get(cluster.api(1), "/api/v1/live?events=2").expect("a response");
+        (live.contains(&format!("\"{code}\"")) == is_raised).then_some(())
+    });
+}
+
+#[test]
+fn a_file_that_would_lock_out_clients_is_refused_with_an_alarm() {
+    let cluster = start(-1..1_000);
+    let (ca, valid) = (authority(), || authority().issue("node"));
+    let mut with_expired_issuer = valid();
+    with_expired_issuer.cert += &ca.issue_valid("intermediate", None, -9..-1).cert;
+    for (certificate, list, defect) in [
+        (ca.issue_valid("node", None, -9..-1), ca.revoke(&[]), "CN=node has expired"),
+        (ca.issue_valid("node", None, 1..9), ca.revoke(&[]), "not valid yet"),
+        (with_expired_issuer, ca.revoke(&[]), "CN=intermediate has expired"),
+        (valid(), ca.revoke_valid(&[], -9..-1), "list of CN=test authority has expired"),
+        (valid(), Authority::new("another").revoke(&[]), "none of its lists"),
+        (valid(), Authority::new("test authority").revoke(&[]), "not signed by that CA"),
+    ] {
+        // In this order, the files are never all valid in between.
+        fs::write(cluster.path().join(CRL_FILE), list).expect("written");
+        tls::write(cluster.path(), &certificate);
+        let (status, error) = reload(&cluster);
+        assert!(status >= 400 && error.contains(defect), "{defect}: {status} {error}");
+        let device = Arc::new(ca.client(Some(&ca.issue("device")), rustls::ALL_VERSIONS));
+        connect_as(Transport::Tls(cluster.tls(1)), &Options::v5("device"), &device).expect(defect);
+    }
+    await_alarm(&cluster, "certificate_refused", true);
+    fs::write(cluster.path().join(CRL_FILE), ca.revoke(&[])).expect("written");
+    assert_eq!(reload(&cluster).0, 200);
+    await_alarm(&cluster, "certificate_refused", false);
+}
+
+#[test]
+fn chains_revocation_lists_and_api_keys_are_in_one_inventory() {
+    let cluster = start(-9..-1);
+    await_alarm(&cluster, "crl_expired", true);
+    let mut chain = authority().issue("node");
+    chain.cert += &authority().issue_valid("intermediate", None, -9..48).cert;
+    tls::write(cluster.path(), &chain);
+    assert_eq!(reload(&cluster).0, 200, "a list that has expired in use blocks no reload");
+    await_alarm(&cluster, "certificate_expires", true);
+    for (hours, is_due) in [(-1..23, false), (-20..4, true)] {
+        fs::write(cluster.path().join(CRL_FILE), authority().revoke_valid(&[], hours)).expect("written");
+        assert_eq!(reload(&cluster).0, 200);
+        assert_eq!(cluster.metric(1, "rookery_expiring{kind=\"crl\"}") > 0.0, is_due);
+    }
+    await_alarm(&cluster, "crl_expires", true);
+
+    let key = http::json(http::post(
+        cluster.api(1),
+        "/api/v1/apikeys",
+        r#"{"name": "ci", "role": "viewer", "for_s": 3600}"#,
+    ));
+    let get = |path| {
+        http::request_with_key(key["secret"].as_str().expect("a secret"), "GET", cluster.api(1), path, "")
+    };
+    let list = http::json(get("/api/v1/expiries"));
+    let mut kinds: Vec<_> =
+        list["expiries"].as_array().expect("a list").iter().map(|item| &item["kind"]).collect();
+    kinds.dedup();
+    assert_eq!(kinds, ["api_key", "crl", "intermediate", "certificate", "client_ca"]);
+    eventually("the key's alarm", AGREE_TIMEOUT, || {
+        get("/api/v1/live?events=2").ok()?.1.contains("API key ci expires in").then_some(())
+    });
+}
