@@ -338,6 +338,7 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
     operator.run("retained ls", "--filter hall/#", "");
     operator.run("retained show", "hall/door", "");
     operator.run("retained rm", "hall/door", "");
+    operator.run("retained clear", "--filter cellar/#", "");
     let here = format!("--url mqtt://{}", cluster.mqtt(1));
     operator.run("mqtt pub", &format!("{here} --qos 1 --delay 1h hall/lamp off"), "");
     let waiting = operator.run("delayed ls", "", "");
@@ -351,6 +352,7 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
     operator.run("clients show", "guest", "");
     let queue = operator.run("clients queue", "guest", "");
     assert!(queue.to_string().contains("hall/door"), "{queue}");
+    operator.run("clients purge", "guest", "");
     operator.run("subs ls", "--client guest", "");
     operator.run("topics ls", "--matches hall/door", "");
     operator.run("listeners ls", "", "");
@@ -370,6 +372,12 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
 
 /// Tries the commands that need no cluster.
 fn alone(folder: &Path, operator: &mut Operator) {
+    for (verb, more) in
+        [("init", "localhost"), ("node", "n4 --name n4"), ("device", "d"), ("renew", "d"), ("ls", "")]
+    {
+        operator.run(&format!("tls {verb}"), &format!("{more} --dir {}/pki", folder.display()), "");
+    }
+    operator.run("tls status", "", "");
     operator.run("config check", "--set log.level=info", "");
     operator.run("config show", "--origin", "");
     operator.run("config example", "", "");

@@ -119,6 +119,7 @@ mod tenant_identity;
 mod this_machine;
 mod tls;
 mod tls_abuse;
+mod tls_authority;
 mod tls_expiry;
 mod tls_only;
 mod tls_reload;

@@ -44,6 +44,7 @@ mod sinks;
 mod streams;
 mod subscriptions;
 mod tenants;
+mod tls;
 mod trace;
 mod units;
 mod unreadable;
@@ -89,6 +90,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Acl(command) => block_on(rules::run_acl(command, format)),
         Command::Ban(command) => block_on(ban::run(command, format)),
         Command::Apikey(command) => block_on(apikey::run(command, format)),
+        Command::Tls(command) => block_on(tls::run(command, format)),
         Command::Dev(args) => block_on(dev::run(args, format)),
         Command::Cluster(command) => block_on(cluster::run(command, format)),
         Command::Node(command) => block_on(node::run(command, format)),

@@ -6,6 +6,7 @@ mod archive;
 mod backup;
 mod bench;
 mod bridges;
+mod certificates;
 mod chart;
 mod clients;
 mod cluster;
@@ -38,6 +39,7 @@ pub use archive::{ArchiveCommand, ConfirmedArgs, RestoreArgs};
 pub use backup::{BackupArgs, BackupCommand, CopyArgs};
 pub use bench::{BenchArgs, Work};
 pub use bridges::{BridgeArgs, BridgeCommand};
+pub use certificates::{IssueArgs, TlsCommand};
 pub use chart::ChartCommand;
 pub use clients::{
     ClientFilterArgs, ClientsCommand, ListenersCommand, SessionKind, SessionState, SubsCommand, TopicArgs,
@@ -142,6 +144,9 @@ pub enum Command {
     /// Manage API keys for the HTTP API and the CLI.
     #[command(subcommand)]
     Apikey(ApiKeyCommand),
+    /// Issue and renew certificates with a private CA, and show what expires.
+    #[command(subcommand)]
+    Tls(TlsCommand),
     /// Send messages and events to databases, services and other brokers.
     #[command(subcommand)]
     Flow(FlowCommand),

@@ -1,0 +1,176 @@
+//! A private CA. Its certificates follow RFC 5280 strictly, as OpenSSL's `-x509_strict` and Python 3.13 require.
+
+use std::time::Duration;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, RsaKeySize, SubjectPublicKeyInfo,
+};
+use time::OffsetDateTime;
+use util::env;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::prelude::X509Certificate;
+
+use super::usage;
+use crate::exit::{Exit, Failure};
+use crate::out;
+
+/// For devices whose clocks are behind.
+const BACKDATE: Duration = Duration::from_secs(3_600);
+const VALIDITY_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
+const NAME_MAX_CHARS: usize = 64;
+
+impl From<rcgen::Error> for Failure {
+    fn from(error: rcgen::Error) -> Self {
+        Self::new(Exit::Error, format!("cannot create the certificate: {error}"))
+    }
+}
+
+fn now() -> OffsetDateTime {
+    OffsetDateTime::UNIX_EPOCH + Duration::from_secs(env::wall_ms() / 1_000)
+}
+
+/// How long a certificate was issued for.
+pub fn validity_of(certificate: &X509Certificate<'_>) -> Duration {
+    let validity = certificate.validity();
+    let total = (validity.not_after.to_datetime() - validity.not_before.to_datetime()).unsigned_abs();
+    if total > BACKDATE { total - BACKDATE } else { total }
+}
+
+pub fn is_due(certificate: &X509Certificate<'_>) -> bool {
+    certificate.validity().not_after.to_datetime() - validity_of(certificate) / 3 <= now()
+}
+
+pub fn new_key(rsa: Option<RsaKeySize>) -> Result<KeyPair, Failure> {
+    Ok(rsa.map_or_else(KeyPair::generate, |size| KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size))?)
+}
+
+fn template(validity: Duration) -> Result<CertificateParams, Failure> {
+    if !(Duration::from_secs(1)..=VALIDITY_MAX).contains(&validity) {
+        return Err(usage("the validity must be between 1s and 100 years, such as 365d"));
+    }
+    // rcgen would derive the serial number from the key, which a renewal keeps.
+    let mut serial = vec![0x40; 17];
+    aws_lc_rs::rand::fill(&mut serial[1..])
+        .map_err(|_| Failure::new(Exit::Error, "the system random number generator failed"))?;
+    let mut params = CertificateParams::default();
+    (params.not_before, params.not_after) = (now() - BACKDATE, now() + validity);
+    params.serial_number = Some(serial.into());
+    params.distinguished_name = DistinguishedName::new();
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+pub fn server(hosts: &[String], validity: Duration) -> Result<CertificateParams, Failure> {
+    let is_valid = |host: &&String| {
+        rustls::pki_types::ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_ok()
+    };
+    if let Some(host) = hosts.iter().find(|host| !is_valid(host)) {
+        return Err(usage(format!(
+            "{host:?} is not a DNS name or IP address: separate hosts by spaces, without a scheme or port"
+        )));
+    }
+    let mut params = template(validity)?;
+    params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+    let name = hosts.iter().find(|host| host.len() <= NAME_MAX_CHARS);
+    params.distinguished_name.push(DnType::CommonName, name.map_or("Rookery", String::as_str));
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    Ok(params)
+}
+
+pub fn device(
+    name: &str,
+    organization: Option<&str>,
+    validity: Duration,
+) -> Result<CertificateParams, Failure> {
+    let mut params = template(validity)?;
+    for (attribute, value) in [(DnType::OrganizationName, organization), (DnType::CommonName, Some(name))] {
+        let Some(value) = value else { continue };
+        if !(1..=NAME_MAX_CHARS).contains(&value.chars().count()) {
+            return Err(usage(format!(
+                "{value:?}: a name in a certificate must have 1 to {NAME_MAX_CHARS} characters"
+            )));
+        }
+        params.distinguished_name.push(attribute, value);
+    }
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    Ok(params)
+}
+
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    expires: OffsetDateTime,
+}
+
+impl Authority {
+    /// Returns the CA, and its certificate as PEM.
+    pub fn create(key: KeyPair, validity: Duration) -> Result<(Self, String), Failure> {
+        let mut params = template(validity)?;
+        // A device may trust two of them during a migration, and some stacks look up only the first of a name.
+        params
+            .distinguished_name
+            .push(DnType::CommonName, format!("Rookery CA {:08x}", env::random_below(1 << 32)));
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let pem = params.self_signed(&key)?.pem();
+        Ok((Self { expires: params.not_after, issuer: Issuer::new(params, key) }, pem))
+    }
+
+    pub fn open(certificate: &X509Certificate<'_>, key: KeyPair) -> Result<Self, Failure> {
+        let expires = certificate.validity().not_after.to_datetime();
+        if !certificate.is_ca() || certificate.public_key().subject_public_key.as_ref() != key.der_bytes() {
+            return Err(usage("ca.pem is not the CA certificate of ca.key: restore the matching files"));
+        }
+        if expires <= now() {
+            return Err(usage("the CA has expired: run `rookery tls init` in a new directory"));
+        }
+        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate.as_raw().into(), key)?, expires })
+    }
+
+    pub fn key(&self) -> &KeyPair {
+        self.issuer.key()
+    }
+
+    /// Returns PEM.
+    pub fn sign(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, Failure> {
+        if params.not_after > self.expires {
+            out::say(&format!(
+                "warning: the CA expires on {}, and the certificate with it",
+                self.expires.date()
+            ));
+            params.not_after = self.expires;
+        }
+        Ok(params.signed_by(key, &self.issuer)?.pem())
+    }
+
+    /// Signs the same subject, key and extensions again. The private key may stay on its device.
+    pub fn renew(&self, old: &X509Certificate<'_>, validity: Duration) -> Result<String, Failure> {
+        let unsupported =
+            || usage("it has a name or an extension that cannot be copied: issue a new certificate");
+        let mut params = template(validity)?;
+        for attribute in old.subject().iter_attributes() {
+            let kind =
+                DnType::from_oid(&attribute.attr_type().iter().ok_or_else(unsupported)?.collect::<Vec<_>>());
+            if params.distinguished_name.get(&kind).is_some() {
+                return Err(unsupported());
+            }
+            params.distinguished_name.push(kind, attribute.as_str().map_err(|_| unsupported())?);
+        }
+        for extension in old.extensions() {
+            use ParsedExtension::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};
+            if !matches!(
+                extension.parsed_extension(),
+                AuthorityKeyIdentifier(_) | BasicConstraints(_) | SubjectKeyIdentifier(_)
+            ) {
+                let oid: Vec<_> = extension.oid.iter().ok_or_else(unsupported)?.collect();
+                let mut copy = CustomExtension::from_oid_content(&oid, extension.value.to_vec());
+                copy.set_criticality(extension.critical);
+                params.custom_extensions.push(copy);
+            }
+        }
+        self.sign(params, &SubjectPublicKeyInfo::from_der(old.public_key().raw)?)
+    }
+}
