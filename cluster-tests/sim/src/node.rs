@@ -288,6 +288,7 @@ impl Machine {
         let others = world.machines().iter().filter(|m| m.id != self.id);
         let identity = Arc::new(Identity::in_memory(&self.disk));
         let member = Member::start(Parts {
+            events: Arc::default(),
             identity: identity.clone(),
             keyring: Keyring::in_memory(CLUSTER, self.id, authority())?,
             info: self.info(),

@@ -365,6 +365,8 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
     operator.run("groups ls", "", "");
     operator.run("groups rm", "crew", "");
     operator.run("clients kick", "--like guest --yes", "");
+    operator.run("events", "--since 1h", "");
+    operator.run("alarms", "", "");
     operator.run("log level", "info --for 10m", "");
     operator.run("mqtt bench", "pairs --clients 2 --rate 20 --qos 1 --duration 1s --warm-up 100ms", "");
     operator.run("failover test", "--duration 1s --rate 50", "");

@@ -146,7 +146,7 @@ const CASES: &[Case] = &[
 /// Commands that discard no stored messages, besides every `ls` and `show`.
 #[rustfmt::skip]
 const HARMLESS_COMMANDS: &[&str] = &[
-    "tls init", "tls node", "tls device", "tls renew", "tls status",
+    "tls init", "tls node", "tls device", "tls renew", "tls status", "events", "alarms",
     "dev", "serve", "cluster init", "cluster token", "cluster join", "cluster status", "cluster members",
     "cluster rotate-ca", "cluster transfer-leader", "node ready", "node drain", "node undrain", "clients queue",
     "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users rm", "users presence",

@@ -39,6 +39,7 @@ mod drain;
 mod durability;
 mod early_workers;
 mod erasure;
+mod events;
 mod exactly_once;
 mod failover;
 mod failover_report;

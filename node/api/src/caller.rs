@@ -9,6 +9,7 @@ use auth_backends::jwt::oidc::Identity;
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use broker::audit::Actor;
 use mqtt::Tenant;
 use state::ApiCredential;
 
@@ -28,7 +29,7 @@ pub enum Via {
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
     /// The name in the audit log.
-    pub name: String,
+    pub name: Actor,
     /// The caller is a program on the node's machine.
     pub is_local: bool,
     pub admission: Admission,
@@ -131,7 +132,7 @@ impl Admission {
 
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
+        self.name.fmt(f)
     }
 }
 

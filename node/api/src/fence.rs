@@ -26,6 +26,7 @@ const WITHOUT_LEASE: &[&str] = &[
     "getCluster",
     "watchCluster",
     "getHistory",
+    "listEvents",
     "getCa",
     "getArchive",
     "listNodes",

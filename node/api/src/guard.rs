@@ -16,7 +16,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use broker::audit::Refusals;
+use broker::audit::{Actor, Refusals};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use server::Node;
@@ -221,9 +221,10 @@ impl Guard {
     }
 
     async fn admit(&self, request: &Parts) -> Result<Caller, ApiError> {
+        let actor = |name: &str, from| Actor::new(self.node.events(), name, from);
         let from = match request.extensions.get::<Via>() {
             Some(Via::Socket { uid }) => {
-                let name = format!("socket, user id {uid}");
+                let name = actor(&format!("socket, user id {uid}"), None);
                 return Ok(Caller { name, is_local: true, admission: Admission::Socket });
             }
             Some(Via::Tcp(from)) => *from,
@@ -234,10 +235,10 @@ impl Guard {
         let proxied = headers.contains_key(header::FORWARDED) || headers.contains_key("x-forwarded-for");
         let is_local = !proxied && from.ip().to_canonical().is_loopback();
         let anonymous =
-            Caller { name: format!("api from {from}"), is_local, admission: Admission::Unauthenticated };
+            Caller { name: actor("api", Some(from)), is_local, admission: Admission::Unauthenticated };
         if request.uri.path() == mqtt::PATH {
             mqtt::check_origin(&self.node, &self.access.hosts, is_local, headers).inspect_err(|why| {
-                self.refusals.note_request(from.ip(), None, mqtt::PATH, &why.message);
+                self.refusals.note_request(self.node.events(), from.ip(), None, mqtt::PATH, &why.message);
             })?;
         }
         let asks_who = request.extensions.get::<MatchedPath>().is_some_and(|path| path.as_str() == ME);
@@ -256,22 +257,28 @@ impl Guard {
             key => key,
         };
         let Some(admission) = admission else {
-            self.refusals.note_request(from.ip(), credentials.name.as_deref(), path, WRONG_KEY);
+            self.refusals.note_request(
+                self.node.events(),
+                from.ip(),
+                credentials.name.as_deref(),
+                path,
+                WRONG_KEY,
+            );
             tokio::time::sleep(self.failed(from.ip())).await;
             return Err(ApiError::new(ErrorKind::Unauthenticated, WRONG_KEY));
         };
         let (name, holder) = (admission.key().or(admission.user()).unwrap_or_default(), admission.holder());
         if let Some(role) = admission.role().filter(|role| !asks_who && !role.includes(needed)) {
             let message = format!("the role {needed} is required, but the {holder} has the role {role}");
-            self.refusals.note_request(from.ip(), Some(name), path, &message);
+            self.refusals.note_request(self.node.events(), from.ip(), Some(name), path, &message);
             return Err(forbidden(message));
         }
-        Ok(Caller { name: format!("{holder} from {from}"), is_local, admission })
+        Ok(Caller { name: actor(&holder, Some(from)), is_local, admission })
     }
 
     fn note_cross_origin(&self, request: &Parts, refusal: &ApiError) {
         let Some(Via::Tcp(from)) = request.extensions.get() else { return };
-        self.refusals.note_request(from.ip(), None, request.uri.path(), &refusal.message);
+        self.refusals.note_request(self.node.events(), from.ip(), None, request.uri.path(), &refusal.message);
         if let Some(context) = self.node.mqtt().context() {
             context.counters.increment(net::Metric::OriginsRefused);
         }

@@ -22,8 +22,8 @@ use super::routes::live::history;
 use super::routes::live::notifier::Notifier;
 use super::routes::live::vitals::Vitals;
 use super::routes::{
-    clients, configuration, expiries, nodes, presubscriptions, queues, settings, streams, subscriptions,
-    unreadable,
+    clients, configuration, events, expiries, nodes, presubscriptions, queues, settings, streams,
+    subscriptions, unreadable,
 };
 use super::subscriptions::SubscriptionFilter;
 use super::tenancy::View;
@@ -84,6 +84,8 @@ pub(super) enum Question {
     Listeners,
     /// Its certificates and revocation lists.
     Expiries,
+    /// The matches in its event log.
+    Events(events::Search),
     /// Its running configuration, without secrets.
     Config,
     /// Whether the node's flows are at least those of a revision, once they are, or after some seconds.
@@ -232,6 +234,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::History { window } => json(&history::here(&node, window)?),
         Question::Config => json(&configuration::here(&node)),
         Question::Expiries => json(&expiries::of_files(&node)),
+        Question::Events(search) => json(&events::here(&node, &member, search)),
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
         Question::Readers { stream, tenant, limit } => {

@@ -96,7 +96,7 @@ fn upgrade(
         return Err(ApiError::invalid("MQTT is not available on this socket"));
     };
     let note = |metric: Metric, why: &str| {
-        room.refusals.note_request(address.ip(), None, PATH, why);
+        room.refusals.note_request(node.events(), address.ip(), None, PATH, why);
         if let Some(context) = node.mqtt().context() {
             context.counters.increment(metric);
         }

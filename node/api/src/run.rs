@@ -80,6 +80,7 @@ struct Api {
 impl Frontend for Api {
     fn attach(&self, node: Arc<Node>) {
         env::spawn(routes::live::history::recorder::run(Arc::downgrade(&node)));
+        env::spawn(routes::events::recorder::run(node.clone()));
         if node.config().alarms_webhook.is_set() {
             env::spawn(self.notifier.clone().run(Arc::downgrade(&node)));
         }

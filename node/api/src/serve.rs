@@ -86,8 +86,10 @@ impl ConnectionRefusals {
     }
 
     fn note(&self, address: IpAddr, metric: Metric, reason: &str) {
-        self.log.note_request(address, None, "", reason);
         let node = self.node.lock().upgrade();
+        // Before the node exists, only the log line is kept.
+        let events = node.as_ref().map(|node| node.events().clone()).unwrap_or_default();
+        self.log.note_request(&events, address, None, "", reason);
         if let Some(context) = node.as_ref().and_then(|node| node.mqtt().context()) {
             context.counters.increment(metric);
         }

@@ -81,9 +81,8 @@ pub use node::clock::ClusterClock;
 pub use node::credential::{inherit_credential, with_credential};
 pub use node::log::ChangeFailed;
 pub use node::views::View;
-pub use observe::client_log::{ClientEvent, ClientLog, Happened};
 pub use observe::drops::{DropStage, DropSummary, Drops};
-pub use observe::{audit, telemetry, trace};
+pub use observe::{audit, events, telemetry, trace};
 pub use publish::UNDELIVERABLE;
 pub use publish::delayed::NotDelayed;
 pub use publish::operator::Published;
@@ -108,6 +107,8 @@ pub struct BrokerConfig {
     /// What this node's clients may add to the delayed messages.
     pub delayed: DelayPolicy,
     pub backlog: BacklogBudget,
+    /// The node's, which exists before the broker.
+    pub events: Arc<events::EventLog>,
 }
 
 /// The components of the broker. The public ones have methods for operators and flows.
@@ -148,7 +149,8 @@ impl Broker {
     pub fn new(services: NodeServices, config: BrokerConfig) -> Arc<Self> {
         let (store, peers) = (services.messages.clone(), services.peers.clone());
         let node = LocalNode::new(services);
-        let (observers, log_ins, stamps) = (Arc::default(), Arc::default(), SenderStamps::new(&node));
+        let (observers, log_ins, stamps) =
+            (Observers::new(config.events), Arc::default(), SenderStamps::new(&node));
         let index = Arc::new(IndexLock::new(SubscriberIndex::new(&node.memory)));
         let pacer = Pacer::new(&node, &index, Path::Log);
         let backlogs = Backlogs::new(&node, &pacer, store, peers, config.backlog);

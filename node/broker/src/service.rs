@@ -11,13 +11,14 @@ use serde_json::json;
 use session::tap::{delivery_event_name, event};
 use session::{
     AckTicket, AuthStep, Conn, ConnectRequest, DeliveryInterest, DeliveryStage, Ended, Event, JobTicket,
-    LogIn, Metric, SentMessage, Service, SubscribeItem, Unacknowledged,
+    LogIn, Metric, Rejection, SentMessage, Service, SubscribeItem, Unacknowledged,
 };
 use state::{DeliveryStep, DropReason, NodeId, QueueSeq, WORKER_PREFIX};
 use util::env;
 
 use crate::Broker;
 use crate::access::authenticate::Authentication;
+use crate::events::{EventKind, Origin};
 use crate::publish::Request;
 use crate::trace::Tracer;
 
@@ -219,6 +220,15 @@ impl Service for Front {
         if let Some(reporter) = self.broker.observers.delivery_reporter(delivery_event_name(stage)) {
             reporter.untracked();
         }
+    }
+
+    fn rejected(&self, conn: &Conn, rejection: Rejection<'_>) {
+        self.broker.observers.record(EventKind::Refusal, conn, rejection);
+    }
+
+    fn rejected_early(&self, address: &str, rejection: Rejection<'_>) {
+        let origin = Origin { user: None, is_admitted: false, address: &|| address.to_owned() };
+        self.broker.observers.events.reject(EventKind::Refusal, origin, rejection);
     }
 
     fn publish_dropped(&self, conn: &Conn) {

@@ -284,10 +284,15 @@ fn event_table(events: &[ClientEventInfo], now_ms: u64) -> String {
     if events.is_empty() {
         return String::new();
     }
-    let shown = events.iter().enumerate().filter(|(at, e)| *at < EVENTS_SHOWN_MAX || e.event == "dropped");
+    let shown = events
+        .iter()
+        .enumerate()
+        .filter(|(at, e)| *at < EVENTS_SHOWN_MAX || e.event == "dropped" || e.count.is_some());
     let rows = shown.map(|(_, e)| {
         let age_s = now_ms.saturating_sub(e.at_ms) / 1_000;
-        [age_s.to_string(), e.node.clone(), e.event.clone(), e.text.clone()]
+        let times =
+            e.count.filter(|count| *count > 1).map(|count| format!(" ({count} times)")).unwrap_or_default();
+        [age_s.to_string(), e.node.clone(), e.event.clone(), e.text.clone() + &times]
     });
     out::table(["AGE (S)", "NODE", "EVENT", "DETAILS"], rows)
 }

@@ -17,6 +17,7 @@ mod config;
 mod delayed;
 mod dev;
 mod endpoint;
+mod events;
 mod exit;
 mod failover;
 mod flows;
@@ -102,6 +103,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Flow(command) => block_on(flows::run(command, format)),
         Command::Schema(command) => block_on(schemas::run(command, format)),
         Command::Import(args) => block_on(import::run(args, format)),
+        Command::Events { api, filter, kind } => block_on(events::events(api, filter, kind, format)),
+        Command::Alarms { node, filter } => block_on(events::alarms(node, filter, format)),
         Command::Log(command) => block_on(log::run(command, format)),
         Command::Trace(command) => block_on(trace::run(command, format)),
         Command::Delayed(command) => block_on(delayed::run(command, format)),

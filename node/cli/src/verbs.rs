@@ -179,6 +179,8 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("archive promote", document::<api::archive::ArchiveRestored>()),
     ("archive handover", document::<api::archive::ArchiveStatus>()),
     ("archive reset", document::<api::archive::ArchiveStatus>()),
+    ("events", document::<api::events::EventList>()),
+    ("alarms", document::<api::events::EventList>()),
     ("log level", document::<InForce>()),
     ("trace start", document::<TraceInfo>()),
     ("trace ls", document::<Vec<TraceInfo>>()),

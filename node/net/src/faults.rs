@@ -36,6 +36,7 @@ impl Faults {
     }
 
     pub fn log_tls(&mut self, conn: &Conn, error: &rustls::Error, now_ms: u64) {
+        Refused::Tls(error.clone()).report(&*conn.context().service, &conn.peer());
         let Some(suppressed) = self.faults.next(now_ms) else { return };
         tracing::info!(
             peer = conn.peer(),

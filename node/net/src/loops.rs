@@ -481,6 +481,7 @@ impl Loop {
 
     fn count_refusal(&mut self, address: &str, refused: &Refused) {
         self.mailbox.context.counters.increment(refused.metric());
+        refused.report(&*self.mailbox.context.service, address);
         self.faults.log_refusal(address, refused, self.now_ms);
     }
 

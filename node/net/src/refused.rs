@@ -2,9 +2,11 @@
 
 use std::fmt::{self, Display};
 
-use session::Metric;
+use rustls::CertificateError;
+use session::{Metric, Rejection, Service};
 
 use super::proxy::{InvalidHop, Malformed};
+use super::tls::split_name;
 use super::websocket::Refusal;
 
 /// Why a connection is refused.
@@ -51,6 +53,19 @@ impl Refused {
         }
     }
 
+    /// Records it in the event log.
+    pub fn report(&self, service: &dyn Service, address: &str) {
+        let (client, reason) = match self {
+            Self::Tls(error) => {
+                let (name, error) = split_name(error);
+                (name, describe(error))
+            }
+            other => ("", other.to_string()),
+        };
+        let action = self.event().trim_end_matches("_refused");
+        service.rejected_early(address, Rejection { action, client, topic: None, reason: &reason });
+    }
+
     /// The name of the event in the audit log.
     pub fn event(&self) -> &'static str {
         match self {
@@ -63,10 +78,33 @@ impl Refused {
     }
 }
 
+/// rustls includes the current time in some messages, so their repetitions would not be aggregated.
+fn describe(error: &rustls::Error) -> String {
+    use CertificateError as Why;
+    use rustls::Error::{InvalidCertificate as Invalid, NoCertificatesPresented};
+    let text = match error {
+        Invalid(Why::Expired | Why::ExpiredContext { .. }) => {
+            "the client certificate or its issuer has expired"
+        }
+        Invalid(Why::NotValidYet | Why::NotValidYetContext { .. }) => {
+            "the client certificate is not valid yet"
+        }
+        Invalid(Why::Revoked) => "the client certificate is revoked",
+        Invalid(Why::UnknownIssuer) => "the client certificate is not signed by a CA in ca_file",
+        Invalid(Why::UnknownRevocationStatus) => "crl_file has no revocation list of the client's CA",
+        Invalid(Why::ExpiredRevocationList | Why::ExpiredRevocationListContext { .. }) => {
+            "the revocation list has expired"
+        }
+        NoCertificatesPresented => "the client sent no certificate",
+        other => return util::tls_error::explain(other),
+    };
+    text.to_owned()
+}
+
 impl Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tls(error) => f.write_str(&util::tls_error::explain(error)),
+            Self::Tls(error) => f.write_str(&util::tls_error::explain(split_name(error).1)),
             Self::ProxySource => f.write_str("source address is not in the listener's proxy_trusted"),
             Self::ProxyHeader(malformed) => malformed.fmt(f),
             Self::ForwardedHeader(invalid) => invalid.fmt(f),

@@ -54,6 +54,7 @@ pub struct Parts {
     /// What clients may add to the delayed messages.
     pub delayed_limits: DelayPolicy,
     pub disk: Arc<Disk>,
+    pub events: Arc<broker::events::EventLog>,
     /// The runtime of Raft, gRPC and `apply`.
     pub runtime: Handle,
 }
@@ -141,6 +142,7 @@ impl Member {
             sharing: parts.info.sharing.clone(),
             delayed: parts.delayed_limits,
             backlog: parts.backlog_budget,
+            events: parts.events,
         };
         let broker = Broker::new(services, config);
         broker.backlogs.spawn_tasks(&stopped);

@@ -41,7 +41,7 @@ pub enum ReloadError {
 ///
 /// # Errors
 /// The configuration is invalid, and nothing has changed.
-pub async fn reload(node: &Node, by: &str) -> Result<Reload, ReloadError> {
+pub async fn reload(node: &Node, by: &audit::Actor) -> Result<Reload, ReloadError> {
     let outcome = try_reload(node).await;
     match &outcome {
         Ok(Reload { before, in_force, read }) => {
@@ -169,7 +169,7 @@ pub(super) async fn run(node: Arc<Node>, mut hangups: Signal) {
         tokio::select! {
             hangup = hangups.recv() => match hangup {
                 // An error has been logged.
-                Some(()) => drop(reload(&node, "SIGHUP").await),
+                Some(()) => drop(reload(&node, &audit::Actor::new(node.events(), "SIGHUP", None)).await),
                 None => return,
             },
             () = stopped.as_mut() => return,

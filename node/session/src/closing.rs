@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::{ConnAck, Disconnect, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 
 use super::outbound::Outbound;
-use super::{Cause, Conn, Event, Metric};
+use super::{Cause, Conn, Event, Metric, Rejection};
 
 /// How far a connection is from its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +54,22 @@ impl<'a> Reason<'a> {
         Self { text: Some(text), ..code.into() }
     }
 
+    /// Whether the client has broken a rule or a limit, as opposed to the routine ends of a connection.
+    fn is_fault(&self) -> bool {
+        use ReasonCode as Code;
+        self.code.is_error()
+            && !matches!(
+                self.code,
+                Code::ServerShuttingDown
+                    | Code::ServerUnavailable
+                    | Code::SessionTakenOver
+                    | Code::KeepAliveTimeout
+                    | Code::AdministrativeAction
+                    | Code::UseAnotherServer
+                    | Code::ServerMoved
+            )
+    }
+
     /// The code for CONNACK, which does not allow every code of DISCONNECT.
     fn connack_code(&self) -> ReasonCode {
         match self.code {
@@ -97,6 +113,7 @@ impl Conn {
         let text = text.map(|text| self.namespace().local_text(text));
         let text = text.as_deref();
         let version = self.version();
+        let mut connect = None;
         let ended = self.with_out(|out| {
             let awaits_connack = out.awaits_connack();
             if out.stage != Stage::Open || (only_connack && !awaits_connack) {
@@ -109,7 +126,7 @@ impl Conn {
             let (packet, code, fits) = if awaits_connack {
                 let code = reason.connack_code();
                 // CONNECT is answered now.
-                out.cold().connack = None;
+                connect = out.cold().connack.take();
                 let ack = ConnAck { reason_string: text, server_reference, ..ConnAck::new(code) };
                 (Some("CONNACK"), code, encode::connack(out.buffer(), version, &ack, maximum))
             } else if self.is_accepted() && version == Version::V5 {
@@ -132,6 +149,18 @@ impl Conn {
         let Some((awaited_connack, packet, code)) = ended else { return };
         if awaited_connack {
             self.context().counters.connect_refused(code);
+        }
+        let why = text.unwrap_or(reason.code.name());
+        if let Some(client) =
+            connect.filter(|connect| !connect.is_refusal_reported).map(|connect| connect.client)
+        {
+            let global = self.tenant().or(self.listener_tenant()).map(|tenant| tenant.qualify(&client));
+            let client = global.as_deref().unwrap_or(&client);
+            self.context()
+                .service
+                .rejected(self, Rejection { action: "connect", client, topic: None, reason: &why });
+        } else if !awaited_connack && reason.is_fault() {
+            self.report_rejection("connection", None, &why);
         }
         self.trace(|| {
             let event = packet.map_or_else(|| Event::here("closing"), Event::sent);
@@ -172,6 +201,13 @@ impl Conn {
         });
         if closes {
             self.writer().finish_if_written();
+        }
+    }
+
+    /// The broker has reported that it refuses CONNECT, so sending the refusal must not report it again.
+    pub fn mark_refusal_reported(&self) {
+        if let Some(connack) = self.out.lock().cold.as_mut().and_then(|cold| cold.connack.as_mut()) {
+            connack.is_refusal_reported = true;
         }
     }
 

@@ -35,9 +35,15 @@ pub(super) struct Proof {
     pub data: Option<Box<[u8]>>,
 }
 
+/// More than the event log keeps of a client ID.
+const REPORTED_ID_BYTES: usize = 300;
+
 /// What CONNACK has to repeat or change of CONNECT; gone once CONNECT is answered.
 #[derive(Debug, Default)]
 pub(super) struct PendingConnack {
+    /// The beginning of the client ID, to report a refusal under.
+    pub client: Box<str>,
+    pub is_refusal_reported: bool,
     /// Session Expiry Interval as the client asked for it, seconds.
     expiry_asked_s: u32,
     /// Set when it differs from what the client asked for.
@@ -64,8 +70,13 @@ impl Handshake<'_> {
         let mut out = self.conn.out.lock();
         out.receive_maximum = connect.receive_maximum.min(limits.inflight_max).max(1);
         out.alias_maximum = connect.topic_alias_maximum.min(limits.outbound_alias_max);
-        let connack =
-            PendingConnack { expiry_asked_s: connect.session_expiry_s, server_keep_alive_s, proof: None };
+        let connack = PendingConnack {
+            client: connect.client_id[..connect.client_id.floor_char_boundary(REPORTED_ID_BYTES)].into(),
+            is_refusal_reported: false,
+            expiry_asked_s: connect.session_expiry_s,
+            server_keep_alive_s,
+            proof: None,
+        };
         let cold = out.cold();
         cold.maximum_packet = connect.maximum_packet_size;
         cold.connack = Some(Box::new(connack));

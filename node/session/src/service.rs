@@ -10,6 +10,30 @@ use state::{DeliveryStep, Incarnation, QueueSeq, StoredOptions};
 
 use super::{AuthStep, Conn, DeliveryInterest, DeliveryStage, Event, JobTicket, LogIn, Metric, SentMessage};
 
+/// Something that a client was refused. Names are global.
+#[derive(Clone, Copy)]
+pub struct Rejection<'a> {
+    /// What was refused, such as `connect`, `publish` or `subscribe`.
+    pub action: &'static str,
+    /// Unverified until the client has authenticated. Empty if unknown.
+    pub client: &'a str,
+    /// The topic or filter.
+    pub topic: Option<&'a str>,
+    pub reason: &'a dyn std::fmt::Display,
+}
+
+impl Conn {
+    /// Reports to operators that a request of this client was refused. The connection must not be locked.
+    pub fn report_rejection(
+        &self,
+        action: &'static str,
+        topic: Option<&str>,
+        reason: &dyn std::fmt::Display,
+    ) {
+        self.context().service.rejected(self, Rejection { action, client: self.client(), topic, reason });
+    }
+}
+
 /// A CONNECT that passed the protocol checks, borrowed from the read buffer.
 #[derive(Clone, Debug)]
 pub struct ConnectRequest<'a> {
@@ -229,6 +253,12 @@ pub trait Service: Send + Sync + 'static {
 
     /// A stage of a delivery will not be reported, because too many messages wait for it. The connection is locked.
     fn delivery_untracked(&self, _stage: DeliveryStage) {}
+
+    /// A client was refused something, or was disconnected for a fault.
+    fn rejected(&self, _conn: &Conn, _rejection: Rejection<'_>) {}
+
+    /// A connection from this address was refused before MQTT.
+    fn rejected_early(&self, _address: &str, _rejection: Rejection<'_>) {}
 
     /// A publish at QoS 0 was refused, which its client is not told.
     fn publish_dropped(&self, _conn: &Conn) {}

@@ -121,7 +121,8 @@ pub struct ClientEventInfo {
     pub at_ms: u64,
     /// Name of the node where it happened.
     pub node: String,
-    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a failed login, `dropped`: messages to or from
+    /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a failed handshake or login,
+    /// `denied` by the ACL, `rejected`: a request that was invalid or exceeded a limit, `dropped`: messages to or from
     /// the client that were discarded for one cause; `at_ms` is the time of the last one.
     pub event: String,
     /// A human-readable description.
@@ -129,6 +130,9 @@ pub struct ClientEventInfo {
     /// Set for the event `dropped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<DropInfo>,
+    /// Set for `refused`, `denied` and `rejected`, whose repetitions are aggregated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
 }
 
 /// Discarded messages.

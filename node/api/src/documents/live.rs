@@ -18,6 +18,9 @@ pub struct Live {
     /// The certificate, revocation list or API key that expires first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_expiry: Option<super::expiries::Expiry>,
+    /// When a node last sent a complete backup, as Unix time in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup_ms: Option<u64>,
     /// Only with `archive.url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<super::archive::ArchiveStatus>,

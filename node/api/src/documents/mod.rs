@@ -6,6 +6,7 @@ mod cluster;
 pub mod configuration;
 pub mod delayed;
 mod error;
+pub mod events;
 pub mod expiries;
 pub mod flows;
 pub mod history;

@@ -38,7 +38,7 @@ impl Guard {
             Some(Err(rejection)) => rejection,
         };
         let message = rejection.to_string();
-        self.refusals.note_request(from, None, request.uri.path(), &message);
+        self.refusals.note_request(self.node.events(), from, None, request.uri.path(), &message);
         let kind = match rejection {
             Rejection::Unverified(_) | Rejection::Issuer(_) => {
                 tokio::time::sleep(self.failed(from)).await;
@@ -167,7 +167,7 @@ mod tests {
         let request = request.extension(Via::Tcp(REMOTE.parse().expect("an address"))).body(());
         let guard = Guard::new(access.clone(), here.node.clone());
         let mut caller = guard.admit(&request.expect("a request").into_parts().0).await.expect("admitted");
-        assert_eq!(caller.name, "user ann@example.com (sub u1) from 192.0.2.1:5000");
+        assert_eq!(caller.name.to_string(), "user ann@example.com (sub u1) from 192.0.2.1:5000");
         assert!(is_still_admitted(&here.node, &caller));
         let Admission::Identity(identity) = &mut caller.admission else { panic!("{caller:?}") };
         Arc::make_mut(identity).expires_at_ms = env::wall_ms();

@@ -79,7 +79,7 @@ async fn with_a_token_only_the_socket_needs_no_credentials() {
     let request = request.extension(Via::Tcp(LOCAL.parse().expect("an address"))).body(());
     let caller =
         Guard::new(closed(), here.node.clone()).admit(&request.expect("a request").into_parts().0).await;
-    assert_eq!(caller.expect("let in").name, "key api.token from 127.0.0.1:5000");
+    assert_eq!(caller.expect("let in").name.to_string(), "key api.token from 127.0.0.1:5000");
     // With a key, any `Host` is accepted, but pages of other origins are refused.
     let named = || reload().header("authorization", bearer).header("host", "api.example");
     assert_eq!(named().status(&here).await, 200);
@@ -133,7 +133,9 @@ async fn wrong_keys_are_answered_with_growing_delays() {
     for delay_ms in [100, 100, 500] {
         let config = format!("[auth]\nfailed_login_delay_ms = {delay_ms}\n");
         std::fs::write(here.dir.path().join("rookery.toml"), config).expect("written");
-        server::reload(&here.node, "a test").await.expect("it is good");
+        server::reload(&here.node, &broker::audit::Actor::new(here.node.events(), "a test", None))
+            .await
+            .expect("it is good");
         let request = Request::get("/api/v1/cluster").header("authorization", "Bearer guess");
         let request = request.extension(Via::Tcp(REMOTE.parse().expect("an address")));
         let asked = env::now();

@@ -8,6 +8,7 @@ mod cluster;
 pub(super) mod configuration;
 mod dead_letters;
 mod delayed;
+pub(super) mod events;
 pub(super) mod expiries;
 pub(super) mod flows;
 mod groups;
@@ -112,6 +113,9 @@ fn cluster() -> Vec<Route> {
             .at_any_level()
             .named("getHistory", "Get up to 24 hours of message rates, client counts and latency")
             .fails(&[NotFound]),
+        get(VIEWER, "/api/v1/events", events::list)
+            .for_tenants()
+            .named("listEvents", "Search refusals, denials, drops, alarms and administrative actions"),
         post(ADMIN, "/api/v1/cluster/init", cluster::init)
             .at_any_level()
             .named("initCluster", "Initialize a cluster with this node as its only member")

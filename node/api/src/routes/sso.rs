@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use auth_backends::jwt::oidc::{ExchangeError, Grant, IssuedTokens, Oidc};
 use axum::Extension;
+use axum::extract::State;
 use broker::audit::Refusals;
+use server::Node;
 
 use crate::ErrorKind;
 use crate::caller::Via;
@@ -16,6 +18,7 @@ use crate::request::{Body, Reply, run_to_completion};
 pub const TOKEN_PATH: &str = "/api/v1/sso/token";
 
 pub async fn token(
+    State(node): State<Arc<Node>>,
     Extension(oidc): Extension<Option<Arc<Oidc>>>,
     Extension(refusals): Extension<Arc<Refusals>>,
     Extension(via): Extension<Via>,
@@ -28,7 +31,9 @@ pub async fn token(
     // Disconnecting must evade neither the throttle nor the audit log.
     run_to_completion(async move {
         let result = exchange(oidc.as_deref(), body, from).await;
-        result.inspect_err(|refusal| refusals.note_request(from, None, TOKEN_PATH, &refusal.message))
+        result.inspect_err(|refusal| {
+            refusals.note_request(node.events(), from, None, TOKEN_PATH, &refusal.message)
+        })
     })
     .await
 }

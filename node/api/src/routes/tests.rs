@@ -61,6 +61,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("getNode", "/api/v1/nodes/@self", none.clone(), 200, r#""role":"voter""#),
         ("listListeners", "/api/v1/listeners", none.clone(), 200, r#""connections":1"#),
         ("listExpiries", "/api/v1/expiries", none.clone(), 200, r#""unanswered":[]"#),
+        ("listEvents", "/api/v1/events", none.clone(), 200, r#""unanswered":[]"#),
         ("getConfig", "/api/v1/config", none.clone(), 200, "node.data_dir"),
         ("reloadConfig", "/api/v1/config/reload", none.clone(), 200, r#""in_force":[]"#),
         // A test process does not log.

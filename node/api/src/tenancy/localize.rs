@@ -7,6 +7,7 @@ use super::cursor::to_local as cursor;
 use crate::clients::{ClientEventInfo, ClientInfo, ClientPage, Kicked, QueuePage, QueuedInfo};
 use crate::delayed::{DelayedInfo, DelayedMessage, DelayedPage};
 use crate::error::ApiError;
+use crate::events::Event;
 use crate::flows::{FlowDetails, FlowInfo, FlowOnNode, FlowPage, FlowsImported};
 use crate::messages::{RetainedInfo, RetainedItem, RetainedMessage, RetainedPage};
 use crate::presence::{UserClient, UserPresence};
@@ -100,6 +101,7 @@ localize! {
     ClientPage { clients: nested, next: cursor }
     ClientInfo { id: name, connection.username: name }
     ClientEventInfo { text: text }
+    Event { subject: name, user: name, topics: topic, text: text }
     Kicked { clients: name, next: cursor }
     QueuePage { messages: nested }
     QueuedInfo { topic: topic }

@@ -173,6 +173,7 @@ impl Confinement {
             );
             if let Some(Via::Tcp(from)) = request.extensions.get() {
                 self.refusals.note_request(
+                    self.node.events(),
                     from.ip(),
                     caller.key().or(caller.user()),
                     request.uri.path(),

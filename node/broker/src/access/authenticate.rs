@@ -7,13 +7,13 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use auth::{Access, Ask, Failure, FailureHistory, Login, Outcome, Password, Principal, TOO_MANY, Verdict};
 use mqtt::{Connect, ReasonCode, Tenant, tenant};
-use session::{AuthStep, Conn, ConnectRequest, Event, LogIn, Metric, Reason};
+use session::{AuthStep, Conn, ConnectRequest, Event, LogIn, Metric, Reason, Rejection};
 use state::{CONSUMER_PREFIX, Change};
 use util::env;
 
 use super::Acl;
+use crate::events::{EventKind, Origin};
 use crate::lease::{LeaseGate, NO_QUORUM};
-use crate::observe::audit::Refusal;
 
 const BANNED: Failure = Failure::new(ReasonCode::Banned, "banned");
 const NO_LEASE: Failure = Failure::new(ReasonCode::ServerUnavailable, NO_QUORUM);
@@ -249,15 +249,20 @@ impl Authentication {
     }
 
     fn note_refused(&self, conn: &Conn, client: &str, user: Option<&str>, why: Failure) {
-        self.acl.observers.client_log.refused(client, conn.address(), why.what);
-        self.acl.observers.refusals.note(|| Refusal {
-            event: "login",
-            address: conn.peer(),
-            client,
-            user,
-            topic: None,
-            reason: &why.what,
+        conn.mark_refusal_reported();
+        let (observers, address) = (&self.acl.observers, &|| conn.peer());
+        let is_admitted = conn.principal().is_some();
+        // Viewers read the events, and an unknown username may be a token or a misplaced password.
+        let known = user.filter(|user| {
+            is_admitted || !self.acl.node.state().settings().login_candidates(user).is_empty()
         });
+        let rejection = Rejection { action: "login", client, topic: None, reason: &why.what };
+        let is_news = observers.events.reject(
+            EventKind::Refusal,
+            Origin { user: known, is_admitted, address },
+            rejection,
+        );
+        observers.refusals.write(is_news, address, user, rejection);
     }
 
     /// The request with which a client that has authenticated may connect. `None`: it has been refused.
@@ -305,14 +310,16 @@ impl Authentication {
             return Err(WILL_DENIED);
         }
         conn.context().counters.increment(Metric::WillsDenied);
-        self.acl.observers.refusals.note(|| Refusal {
-            event: "will",
-            address: conn.peer(),
-            client: request.client_id,
-            user: conn.principal().map(|principal| &*principal.name),
-            topic: Some(will.topic),
-            reason: &"will topic denied by the ACL: the client connects without a will",
-        });
+        self.acl.observers.audit(
+            EventKind::Denial,
+            conn,
+            Rejection {
+                action: "will",
+                client: request.client_id,
+                topic: Some(will.topic),
+                reason: &"will topic denied by the ACL: the client connects without a will",
+            },
+        );
         Ok(Cow::Owned(ConnectRequest { will: None, ..request.clone() }))
     }
 

@@ -18,6 +18,7 @@ use session::{Conn, Event, Metric};
 use state::State;
 
 use self::policy::{Permissions, Policy};
+use crate::events::EventKind;
 use crate::node::LocalNode;
 use crate::observe::Observers;
 use crate::publish::delayed::final_topic;
@@ -193,7 +194,13 @@ impl Acl {
             }
         };
         conn.context().counters.increment(metric);
-        self.observers.audit_refusal(conn, event, topic, &"no rule allows it");
+        let rejection = session::Rejection {
+            action: event,
+            client: conn.client(),
+            topic: Some(topic),
+            reason: &"no rule allows it",
+        };
+        self.observers.audit(EventKind::Denial, conn, rejection);
     }
 }
 

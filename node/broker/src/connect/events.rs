@@ -45,7 +45,7 @@ impl ConnectionEvents {
     }
 
     pub(crate) fn connected(&self, conn: &Conn) {
-        self.observers.client_log.connected(conn);
+        self.observers.events.connections.connected(conn);
         self.observers.tap_event(event::CONNECTED, conn, || {
             json!({
                 "connected_at": env::wall_ms(),
@@ -62,7 +62,7 @@ impl ConnectionEvents {
     }
 
     pub(crate) fn disconnected(&self, conn: &Conn, why: Ended) {
-        self.observers.client_log.ended(conn, why);
+        self.observers.events.connections.ended(conn, why);
         let reason = match why {
             Ended::Disconnect { .. } => "disconnect",
             Ended::Closed(Cause::Lost) => "lost",

@@ -1,9 +1,9 @@
 //! What operators and flows see of this node's clients: the audit log, recent events, drops, traces and spans, and the tap.
 
 pub mod audit;
-pub mod client_log;
 pub mod deliveries;
 pub mod drops;
+pub mod events;
 mod publish_timer;
 pub mod telemetry;
 pub mod trace;
@@ -14,19 +14,18 @@ use std::sync::{Arc, OnceLock};
 use mqtt::SubOptions;
 use serde_json::{Value, json};
 use session::tap::{Tap, event};
-use session::{Conn, DeliveryInterest};
+use session::{Conn, DeliveryInterest, Rejection};
 
-use self::audit::{Refusal, Refusals};
-use self::client_log::ClientLog;
+use self::audit::Refusals;
 use self::deliveries::DeliveryReporter;
+use self::events::{EventKind, EventLog, Origin};
 use self::publish_timer::PublishTimer;
 use crate::tenants::Departed;
 
 /// Everything that records what clients do. Only the tap can affect a client.
 #[derive(Default)]
 pub struct Observers {
-    /// What has happened to this node's clients lately.
-    pub client_log: ClientLog,
+    pub events: Arc<EventLog>,
     pub(crate) refusals: Refusals,
     pub(crate) publish_timer: PublishTimer,
     pub(crate) delivery_interest: Arc<DeliveryInterest>,
@@ -34,10 +33,14 @@ pub struct Observers {
 }
 
 impl Observers {
+    pub(crate) fn new(events: Arc<EventLog>) -> Arc<Self> {
+        Arc::new(Self { events, ..Self::default() })
+    }
+
     pub(crate) fn forget(&self, departed: &Departed) {
         // No `..`: see the tenant registry. The audit log is the operator's.
-        let Self { client_log, refusals: _, publish_timer: _, delivery_interest: _, tap: _ } = self;
-        client_log.forget(departed);
+        let Self { events, refusals: _, publish_timer: _, delivery_interest: _, tap: _ } = self;
+        events.forget(departed);
     }
 
     /// How long clients of this node wait for the acknowledgement of a publish: a sample.
@@ -52,14 +55,30 @@ impl Observers {
 
     /// Writes to the audit log that a connected client was refused something.
     pub(crate) fn audit_refusal(&self, conn: &Conn, event: &'static str, topic: &str, reason: &dyn Display) {
-        self.refusals.note(|| Refusal {
-            event,
-            address: conn.peer(),
-            client: conn.client(),
-            user: conn.principal().map(|principal| &*principal.name),
-            topic: Some(topic),
-            reason,
-        });
+        self.audit(
+            EventKind::Refusal,
+            conn,
+            Rejection { action: event, client: conn.client(), topic: Some(topic), reason },
+        );
+    }
+
+    /// As [`Self::record`], and writes to the audit log.
+    pub(crate) fn audit(&self, kind: EventKind, conn: &Conn, rejection: Rejection<'_>) {
+        let is_news = self.record(kind, conn, rejection);
+        self.refusals.write(
+            is_news,
+            &|| conn.peer(),
+            conn.principal().map(|principal| &*principal.name),
+            rejection,
+        );
+    }
+
+    /// See [`EventLog::reject`].
+    pub(crate) fn record(&self, kind: EventKind, conn: &Conn, rejection: Rejection<'_>) -> bool {
+        let user = conn.principal().map(|principal| &*principal.name);
+        let origin =
+            Origin { user, is_admitted: user.is_some() || conn.is_accepted(), address: &|| conn.peer() };
+        self.events.reject(kind, origin, rejection)
     }
 
     /// Sets the tap, once. Flows start after the broker, since they publish through it.

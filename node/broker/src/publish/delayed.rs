@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 
 use crate::access::Acl;
 use crate::access::policy::Policy;
+use crate::events::{EventKind, Origin};
 use crate::leader::TICK_MS;
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
-use crate::observe::audit::Refusal;
 use crate::subscribe::index::IndexLock;
 
 /// Messages that one command publishes. The rules are asked for each of them before.
@@ -240,14 +240,21 @@ impl DelayedMessages {
 
     fn note_forbidden(&self, delayed: &Delayed, reason: &'static str) {
         let sender = delayed.sender.as_ref();
-        self.observers.refusals.note(|| Refusal {
-            event: "publish",
-            address: sender.and_then(|sender| sender.address).map(|at| at.to_string()).unwrap_or_default(),
-            client: delayed.message.publisher(),
-            user: sender.and_then(|sender| sender.user.as_deref()),
-            topic: Some(delayed.message.topic()),
+        let address =
+            &|| sender.and_then(|sender| sender.address).map(|at| at.to_string()).unwrap_or_default();
+        let (user, message) = (sender.and_then(|sender| sender.user.as_deref()), &delayed.message);
+        let rejection = session::Rejection {
+            action: "publish",
+            client: message.publisher(),
+            topic: Some(message.topic()),
             reason: &reason,
-        });
+        };
+        let is_news = self.observers.events.reject(
+            EventKind::Denial,
+            Origin { user, is_admitted: true, address },
+            rejection,
+        );
+        self.observers.refusals.write(is_news, address, user, rejection);
     }
 
     /// Cancels a delayed message. When it returns, the message is on no live node.

@@ -36,18 +36,32 @@ const fn counter(cause: RefusalCause) -> PublishRefusal {
     }
 }
 
-/// The reason in the audit log, for the causes that are audited.
-fn audit_reason(cause: &RefusalCause) -> Option<&dyn Display> {
+/// The reason in the event log.
+fn describe(cause: &RefusalCause) -> &dyn Display {
     match cause {
-        RefusalCause::DeadLetters => Some(&"too many dead letters in a flow"),
-        RefusalCause::DelayedLimit(limit) => Some(limit),
-        _ => None,
+        RefusalCause::DeadLetters => &"too many dead letters in a flow",
+        RefusalCause::NoLease => &NO_QUORUM,
+        RefusalCause::DiskShort => &"the node is low on disk space",
+        RefusalCause::NoMemory => &"not enough memory for a retained or delayed message",
+        RefusalCause::LogFull => &"too much is waiting for the Raft log or the message store",
+        RefusalCause::Quota(quota) => quota,
+        RefusalCause::RetainedLimit => &"retained messages are at their limit",
+        RefusalCause::SinkFull => &"a matching stream or work queue is full",
+        RefusalCause::DiskBudget => &"a subscriber is out of disk budget",
+        RefusalCause::QueueFull => &"a subscriber's queue is full",
+        RefusalCause::DelayedLimit(limit) => limit,
+        RefusalCause::NodeBehind => &"too much is waiting for a subscriber's node",
     }
 }
 
 /// Refuses a publish and counts that. At QoS 0 the client is not told; a 3.x client is told by closing its
 /// connection.
 pub(crate) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
+    conn.report_rejection("publish", None, describe(&cause));
+    answer(conn, ticket, cause);
+}
+
+fn answer(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
     conn.context().counters.publish_refused(counter(cause));
     match (ticket, cause) {
         (Some(ticket), RefusalCause::Quota(quota)) => conn.acks().refuse_over_quota(ticket, quota),
@@ -58,6 +72,7 @@ pub(crate) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: Refusal
 
 /// As [`refuse`], and the refusal also holds for what the client sends before it can have read it.
 pub(super) fn refuse_with_successors(conn: &Arc<Conn>, ticket: AckTicket, cause: RefusalCause) {
+    conn.report_rejection("publish", None, describe(&cause));
     conn.context().counters.publish_refused(counter(cause));
     conn.acks().refuse_publish(ticket, reason_code(cause));
 }
@@ -81,10 +96,12 @@ impl Publisher {
         topic: &str,
         cause: RefusalCause,
     ) {
-        if let Some(reason) = audit_reason(&cause) {
-            self.observers.audit_refusal(conn, "publish", topic, reason);
+        if matches!(cause, RefusalCause::DeadLetters | RefusalCause::DelayedLimit(_)) {
+            self.observers.audit_refusal(conn, "publish", topic, describe(&cause));
+        } else {
+            conn.report_rejection("publish", Some(topic), describe(&cause));
         }
-        refuse(conn, ticket, cause);
+        answer(conn, ticket, cause);
     }
 
     /// Counts a refusal by this node against the exhausted quota or memory budget, and warns of it. `apply` reports its

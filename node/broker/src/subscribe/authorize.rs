@@ -81,6 +81,7 @@ impl Subscriptions {
             || local.len() > usize::from(limits.topic_max_bytes)
             || item.filter.len() > topic::MAX_TOPIC_BYTES
         {
+            conn.report_rejection("subscribe", Some(item.filter), &"the filter is invalid or too long");
             return Ok(ReasonCode::TopicFilterInvalid);
         }
         // The reasons for refusing a reader or worker describe its stream or queue, so they need permission.

@@ -62,6 +62,8 @@ pub struct Subscriptions {
     pub(crate) sources: Sources,
 }
 
+const AT_LIMIT: &str = "too many subscriptions";
+
 /// The answer to a SUBSCRIBE.
 struct SubAck {
     packet_id: u16,
@@ -205,6 +207,9 @@ impl Subscriptions {
         let reserved = self.reserve(conn, items, &mut codes, &mut reason);
         self.charge_quota(conn, items, &mut codes, &mut reason);
         self.enforce_quotas(conn, items, &mut codes, &mut reason);
+        for (item, _) in items.iter().zip(&codes).filter(|(_, code)| **code == ReasonCode::QuotaExceeded) {
+            conn.report_rejection("subscribe", Some(item.filter), &reason.as_deref().unwrap_or(AT_LIMIT));
+        }
         // Refused filters take no further part.
         let items: Vec<SubscribeItem<'_>> =
             items.iter().zip(&codes).filter(|(_, code)| !code.is_error()).map(|(item, _)| *item).collect();
@@ -260,6 +265,11 @@ impl Subscriptions {
                 }
                 let asked = answer.codes.iter_mut().filter(|code| !code.is_error());
                 for (code, _) in asked.zip(added).filter(|(_, added)| *added == Added::Refused) {
+                    owned_conn.report_rejection(
+                        "subscribe",
+                        None,
+                        &answer.reason.as_deref().unwrap_or(AT_LIMIT),
+                    );
                     *code = ReasonCode::QuotaExceeded;
                 }
                 this.node.log.when_applied_everywhere(index, move |epoch_is_current| {
@@ -362,6 +372,9 @@ pub(super) fn take_batch<T>(all: &mut Vec<T>) -> Vec<T> {
 
 /// Refuses all filters. SUBACK of 3.x cannot say why, so a 3.x connection is closed.
 fn refuse_subscribe(conn: &Arc<Conn>, packet_id: u16, why: ReasonCode, filters: usize) {
+    let reason =
+        if why == ReasonCode::QuotaExceeded { "this node's disk is full" } else { crate::lease::NO_QUORUM };
+    conn.report_rejection("subscribe", None, &reason);
     if conn.version() == Version::V5 {
         return conn.acks().suback(packet_id, &vec![why; filters]);
     }

@@ -11,6 +11,7 @@ mod chart;
 mod clients;
 mod cluster;
 mod delayed;
+mod events;
 mod failover;
 mod flows;
 mod import;
@@ -47,6 +48,7 @@ pub use clients::{
 };
 pub use cluster::{ClusterCommand, RebalanceArgs};
 pub use delayed::DelayedCommand;
+pub use events::EventFilterArgs;
 pub use failover::{FailoverCommand, FailoverTestArgs};
 pub use flows::{FlowCommand, FlowOptions, FlowOrigin, Promise};
 pub use import::{ExistingUsers, ImportArgs, NoMatch, PathOrigin};
@@ -165,6 +167,26 @@ pub enum Command {
     /// Inspect or restore the continuous backup, and promote a standby.
     #[command(subcommand)]
     Archive(ArchiveCommand),
+    /// Search refusals, denials, drops, alarms and administrative actions on all nodes.
+    #[command(
+        after_long_help = "Examples:\n  rookery events pump-7\n  rookery events --kind admin --since 1d"
+    )]
+    Events {
+        #[command(flatten)]
+        api: ApiArgs,
+        #[command(flatten)]
+        filter: EventFilterArgs,
+        /// Only this kind.
+        #[arg(long, value_parser = ["refusal", "denial", "drop", "alarm", "admin"])]
+        kind: Option<String>,
+    },
+    /// List active alarms, then past ones.
+    Alarms {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        filter: EventFilterArgs,
+    },
     /// Show or change a node's log level.
     #[command(subcommand)]
     Log(LogCommand),

@@ -110,6 +110,11 @@ impl DataDir {
         self.0.join("history")
     }
 
+    /// Recent alarms and administrative actions.
+    pub fn events(&self) -> PathBuf {
+        self.0.join("events.json")
+    }
+
     pub fn reserve(&self) -> PathBuf {
         self.0.join("reserve")
     }

@@ -12,6 +12,7 @@ use util::env;
 
 use super::files::Written;
 use super::inventory::{Inventory, Role, Validity};
+use super::rejected::NamingVerifier;
 use super::session::{Session, fragment_size};
 use super::summary::CertificateSummary;
 use super::tickets::{TicketPolicy, Ticketer};
@@ -230,7 +231,7 @@ fn build(
     let keys = ServerKeys([certified].into_iter().chain(rsa).map(Arc::new).collect());
     let chain: Vec<_> = keys.0.iter().flat_map(|key| key.cert.clone()).collect();
     let builder = match verifier.clone() {
-        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        Some(verifier) => builder.with_client_cert_verifier(Arc::new(NamingVerifier(verifier))),
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(Arc::new(keys));

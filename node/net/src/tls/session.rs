@@ -111,7 +111,7 @@ impl Session {
         let mut used = 0;
         loop {
             let UnbufferedStatus { mut discard, state } = self.tls.process_tls_records(&mut bytes[used..]);
-            match state? {
+            match state.map_err(super::rejected::attach_name)? {
                 ConnectionState::ReadTraffic(mut records) => {
                     while let Some(record) = records.next_record() {
                         let record = record?;

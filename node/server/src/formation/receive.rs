@@ -46,7 +46,11 @@ async fn make_room(member: &Member, joining: &peer::Member) -> Result<(), String
             return Err(name_is_taken(&lost));
         }
         let removed = member.raft.change(Change::ForceRemove(lost.node)).await;
-        let by = format!("the node at {}", joining.peer_addr);
+        let by = audit::Actor::new(
+            &member.broker.observers.events,
+            &format!("the node at {}", joining.peer_addr),
+            None,
+        );
         audit::noted(&by, "node_replace", &lost.name, removed).map_err(|why| {
             format!("member {} is down, but this node cannot replace it yet: {why}", lost.name)
         })?;

@@ -47,7 +47,7 @@ impl Lifecycle {
         *self.stopping.borrow()
     }
 
-    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
+    pub fn stopping(&self) -> watch::Receiver<bool> {
         self.stopping.subscribe()
     }
 

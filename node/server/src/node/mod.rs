@@ -16,6 +16,7 @@ use std::time::Duration;
 pub(super) use alone::leave_for_configured_cluster;
 pub use bootstrap::Bootstrap;
 pub(super) use bootstrap::resume;
+use broker::events::EventLog;
 use broker::trace::{Tracer, Traces};
 use cluster::peer::{self, ClusterId};
 use cluster::store::{DataDir, Identity};
@@ -138,6 +139,7 @@ struct Monitors {
     reach: Arc<Reach>,
     sys: Sys,
     surveys: Surveys,
+    events: Arc<EventLog>,
     tracer: Arc<Tracer>,
     traces: Arc<Traces>,
 }
@@ -177,6 +179,7 @@ impl Node {
                 reach: Arc::default(),
                 sys: Sys::default(),
                 surveys: Surveys::default(),
+                events: Arc::default(),
                 tracer,
                 traces,
             },
@@ -196,6 +199,10 @@ impl Node {
 
     pub fn info(&self) -> &NodeInfo {
         &self.info
+    }
+
+    pub fn events(&self) -> &Arc<EventLog> {
+        &self.monitors.events
     }
 
     pub fn id(&self) -> NodeId {

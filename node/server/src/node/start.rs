@@ -71,6 +71,7 @@ impl Node {
             ..NodeConfig::default()
         };
         let member = Member::start(Parts {
+            events: self.events().clone(),
             identity: self.identity.clone(),
             keyring: keyring.clone(),
             info: self.info.clone(),

@@ -49,6 +49,7 @@ impl Inbound {
             if wait_ms > 0 {
                 if !std::mem::replace(&mut pace.is_delayed, true) {
                     limiter.note_delayed();
+                    conn.report_rejection("publish", None, &"delayed by the publish_rate quota");
                     context.counters.increment(Metric::PublishersSlowed);
                 }
                 pace.resume_ms = now_ms + wait_ms;

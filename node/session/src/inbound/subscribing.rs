@@ -30,6 +30,7 @@ pub(super) fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &
     conn.acks().begin_subscription(items.len());
     batch.check_stall = true;
     if items.len() > usize::from(conn.limits().filters_max) {
+        conn.report_rejection("subscribe", None, &"too many filters in one SUBSCRIBE");
         return conn.acks().suback(subscribe.packet_id, &vec![ReasonCode::QuotaExceeded; items.len()]);
     }
     conn.context().service.subscribe(conn, subscribe.packet_id, subscribe.subscription_id, &items);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::State;
-use broker::{ClientEvent, DropStage};
+use broker::DropStage;
+use broker::events::{ClientEvent, Event, EventKind};
 use server::{Member, Node};
 
 use crate::clients::{ClientEventInfo, DropInfo};
@@ -14,7 +15,7 @@ use crate::members::{Names, member_of};
 use crate::request::Reply;
 use crate::tenancy::{Name, View};
 
-/// Most events in an answer, not counting drops: a client that reconnects in a loop must not hide them.
+/// Most events in an answer, not counting aggregated ones: a client that reconnects in a loop must not hide them.
 const EVENTS_MAX: usize = 100;
 
 pub async fn list(
@@ -32,7 +33,7 @@ pub async fn list(
 /// Merges the answers of the nodes, the newest event first.
 fn merge(answers: impl Iterator<Item = Vec<ClientEventInfo>>) -> Vec<ClientEventInfo> {
     let (mut drops, mut events): (Vec<_>, Vec<_>) =
-        answers.flatten().partition(|event| event.dropped.is_some());
+        answers.flatten().partition(|event| event.dropped.is_some() || event.count.is_some());
     events.sort_by_key(|event| Reverse(event.at_ms));
     events.truncate(EVENTS_MAX);
     // Every node reports the drops from replicated queues. One that has restarted has seen fewer.
@@ -52,26 +53,59 @@ fn merge(answers: impl Iterator<Item = Vec<ClientEventInfo>>) -> Vec<ClientEvent
 /// The events on this node.
 pub fn here(member: &Member, client: &str) -> Vec<ClientEventInfo> {
     let node = &member.info().name;
-    let events = member.broker.observers.client_log.of(client, EVENTS_MAX).into_iter();
+    let events = member.broker.observers.events.connections.of(client, EVENTS_MAX).into_iter();
     let events = events.map(|ClientEvent { at_ms, what }| ClientEventInfo {
         at_ms,
         node: node.clone(),
         event: what.name().to_owned(),
         text: what.text(),
         dropped: None,
+        count: None,
     });
     let drops = member.broker.node.drops.of_client(client).into_iter().map(|summary| ClientEventInfo {
         at_ms: summary.last_ms,
         node: node.clone(),
         event: "dropped".to_owned(),
         text: summary.text(),
+        count: None,
         dropped: Some(DropInfo {
             reason: summary.reason.name().to_owned(),
             count: summary.count,
             replicated: summary.stage == DropStage::Queue,
         }),
     });
-    events.chain(drops).collect()
+    let mut rejections = member.broker.observers.events.rejections();
+    // A denied publish is among the drops.
+    rejections.retain(|event| {
+        event.is_about(client)
+            && event.kind != EventKind::Admin
+            && (event.kind, &*event.action) != (EventKind::Denial, "publish")
+    });
+    rejections.sort_by_key(|event| Reverse(event.last_ms));
+    events
+        .chain(drops)
+        .chain(rejections.iter().take(EVENTS_MAX).map(|event| rejection(node, event)))
+        .collect()
+}
+
+fn rejection(
+    node: &str,
+    Event { kind, action, address, topics, text, count, last_ms, .. }: &Event,
+) -> ClientEventInfo {
+    let topics = if topics.is_empty() { String::new() } else { format!(" {}", topics.join(", ")) };
+    let (event, text) = match (kind, action.as_str()) {
+        (_, "login" | "connect" | "tls") => ("refused", format!("{action} from {address}: {text}")),
+        (EventKind::Denial, _) => ("denied", format!("{action}{topics}: {text}")),
+        _ => ("rejected", format!("{action}{topics}: {text}")),
+    };
+    ClientEventInfo {
+        at_ms: *last_ms,
+        node: node.to_owned(),
+        event: event.to_owned(),
+        text,
+        dropped: None,
+        count: Some(*count),
+    }
 }
 
 #[cfg(test)]

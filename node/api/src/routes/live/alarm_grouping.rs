@@ -11,11 +11,15 @@ const CONSEQUENCES: [(&str, &str); 4] = [
     ("peer_unreachable", "no_quorum"),
 ];
 
+/// The node or subject that tells alarms of one code apart.
+pub fn instance(alarm: &Alarm) -> Option<&String> {
+    let is_per_node = alarm_catalog::find(&alarm.code).is_some_and(|kind| kind.is_per_node);
+    if is_per_node { alarm.node.as_ref() } else { alarm.subject.as_ref() }
+}
+
 /// Identifies an alarm for as long as it is active, whichever nodes report it.
 pub fn id(alarm: &Alarm) -> String {
-    let is_per_node = alarm_catalog::find(&alarm.code).is_some_and(|kind| kind.is_per_node);
-    let instance = if is_per_node { &alarm.node } else { &alarm.subject };
-    match instance {
+    match instance(alarm) {
         Some(instance) => format!("{}/{instance}", alarm.code),
         None => alarm.code.clone(),
     }

@@ -5,6 +5,7 @@ mod alarm_catalog;
 mod alarm_grouping;
 mod alarms;
 pub mod history;
+mod local_alarms;
 pub mod notifier;
 mod track;
 pub mod vitals;
@@ -31,6 +32,7 @@ use tokio::time::MissedTickBehavior;
 use util::env;
 
 use self::alarms::Standing;
+pub use self::local_alarms::LocalAlarms;
 use self::track::Track;
 use self::vitals::{Totals, Vitals};
 use super::cluster::status::log_end;
@@ -169,6 +171,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     let asked: Vec<NodeId> = member.broker.state().cluster().live_nodes().map(|(node, ..)| node).collect();
     let (answers, _) = ask::<Vitals>(node, member, asked, &Question::Vitals).await;
     let answered: Vec<NodeId> = answers.iter().map(|(node, _)| *node).collect();
+    let last_backup_ms = answers.iter().filter_map(|(_, vitals)| vitals.last_backup_ms).max();
     let of_files = answers.iter().filter_map(|(_, vitals)| vitals.next_expiry.clone());
     let next_expiry = of_files.chain(super::expiries::of_keys(member)).min();
     for (of, vitals) in answers {
@@ -223,7 +226,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
         queued_messages: member.broker.backlogs.stats().offline_messages,
     };
     let archive = node.standby().map(|_| super::archive::status(node));
-    Live { at_ms: env::wall_ms(), cluster, nodes, alarms, next_expiry, archive }
+    Live { at_ms: env::wall_ms(), cluster, nodes, alarms, next_expiry, last_backup_ms, archive }
 }
 
 /// Adds what the node has said. `end`: the last log entry.

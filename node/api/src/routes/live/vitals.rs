@@ -45,6 +45,7 @@ pub struct Vitals {
     pub backlog_bytes: Option<u64>,
     pub backlog_budget_bytes: Option<u64>,
     pub next_expiry: Option<Expiry>,
+    pub last_backup_ms: Option<u64>,
     /// The last log entry that the node has applied.
     pub applied: u64,
     pub totals: Totals,
@@ -79,6 +80,21 @@ pub struct Totals {
 
 impl Vitals {
     pub fn of(node: &Arc<Node>, member: &Arc<Member>) -> Self {
+        let backups = node
+            .events()
+            .operations()
+            .into_iter()
+            .filter(|event| event.action == "backup" && event.error.is_empty());
+        Self {
+            waiting: waiting(node, member),
+            publishes: publish_times(member),
+            last_backup_ms: backups.map(|event| event.last_ms).max(),
+            ..Self::local(node, member)
+        }
+    }
+
+    /// What alarms need. It starts no survey of the clients.
+    pub fn local(node: &Node, member: &Member) -> Self {
         // The state must not stay locked while the rest is read.
         let sessions = member.broker.state().cluster().claims_of(node.id()) as u64;
         let backlog = member.broker.backlogs.stats();
@@ -88,7 +104,6 @@ impl Vitals {
             api: api_url(node, &node.info().api_addr),
             clients: clients(node),
             sessions,
-            waiting: waiting(node, member),
             memory_bytes: node.overload().memory_bytes().0,
             memory: Some(memory(&member.broker.node.memory.usage())),
             disk_free_bytes: node.disk().free_bytes(),
@@ -97,9 +112,9 @@ impl Vitals {
             next_expiry: expiries::of_files(node).into_iter().next(),
             applied: member.raft.applied_index(),
             totals: Totals::of(node, member),
-            publishes: publish_times(member),
             log_writes: buckets(&member.log_writes),
             alarms: alarms::of_node(node, member),
+            ..Self::default()
         }
     }
 }

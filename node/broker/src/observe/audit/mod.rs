@@ -4,17 +4,23 @@
 mod abridge;
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
+use session::Rejection;
 use util::env::{self, Instant};
+
+use super::events::{Event, EventKind, EventLog, Origin};
 
 /// The target of these lines.
 pub const TARGET: &str = "audit";
 /// Lines per second about refusals, because unauthenticated clients could fill the disk with them.
 const LINES_PER_SECOND: u32 = 20;
+/// Further lines per second for first occurrences, so that a noisy client hides no other.
+const RESERVED_LINES_PER_SECOND: u32 = 30;
 
 /// Logs what clients were refused, at a limited rate.
 #[derive(Debug, Default)]
@@ -27,23 +33,17 @@ struct Window {
     suppressed: u64,
 }
 
-/// A refusal. The names are as the client sent them.
-pub struct Refusal<'a> {
-    /// `login`, `publish`, `subscribe` or `will`.
-    pub event: &'static str,
-    pub address: String,
-    pub client: &'a str,
-    pub user: Option<&'a str>,
-    /// The topic or filter.
-    pub topic: Option<&'a str>,
-    pub reason: &'a dyn fmt::Display,
-}
-
 impl Refusals {
     /// Writes a line, unless there were too many in this second. The next line says how many were suppressed.
-    pub fn note<'a>(&self, refusal: impl FnOnce() -> Refusal<'a>) {
-        let Some(suppressed) = self.may_write(env::now()) else { return };
-        let Refusal { event, address, client, user, topic, reason } = refusal();
+    pub(crate) fn write(
+        &self,
+        is_news: bool,
+        address: &dyn Fn() -> String,
+        user: Option<&str>,
+        rejection: Rejection<'_>,
+    ) {
+        let Some(suppressed) = self.may_write(env::now(), is_news) else { return };
+        let (Rejection { action: event, client, topic, reason }, address) = (rejection, address());
         // Debug format: nothing that a client sends may end a line or look like another field.
         tracing::info!(
             target: TARGET,
@@ -59,9 +59,23 @@ impl Refusals {
         );
     }
 
-    /// As [`Self::note`], for a request to the HTTP API. `name` and `path` are as the caller sent them.
-    pub fn note_request(&self, address: IpAddr, name: Option<&str>, path: &str, reason: &str) {
-        let Some(suppressed) = self.may_write(env::now()) else { return };
+    /// Records and logs a refused request to the HTTP API. `name` and `path` are as the caller sent them.
+    pub fn note_request(
+        &self,
+        events: &EventLog,
+        address: IpAddr,
+        name: Option<&str>,
+        path: &str,
+        reason: &str,
+    ) {
+        // The name may be a secret in the wrong field. The reason names a key that exists.
+        let origin = Origin { user: None, is_admitted: false, address: &|| address.to_string() };
+        let is_news = events.reject(
+            EventKind::Admin,
+            origin,
+            Rejection { action: "api_refused", client: "", topic: None, reason: &reason },
+        );
+        let Some(suppressed) = self.may_write(env::now(), is_news) else { return };
         tracing::info!(
             target: TARGET,
             event = "api",
@@ -75,14 +89,14 @@ impl Refusals {
         );
     }
 
-    fn may_write(&self, now: Instant) -> Option<u64> {
+    fn may_write(&self, now: Instant, is_news: bool) -> Option<u64> {
         let mut window = self.0.lock();
         let is_new = window.began.is_none_or(|began| now.duration_since(began).as_secs() >= 1);
         if is_new {
             window.began = Some(now);
             window.lines = 0;
         }
-        if window.lines == LINES_PER_SECOND {
+        if window.lines >= LINES_PER_SECOND + if is_news { RESERVED_LINES_PER_SECOND } else { 0 } {
             window.suppressed += 1;
             return None;
         }
@@ -91,9 +105,36 @@ impl Refusals {
     }
 }
 
+/// Who performs administrative actions, and the log that records them.
+#[derive(Clone)]
+pub struct Actor {
+    name: String,
+    address: Option<SocketAddr>,
+    events: Arc<EventLog>,
+}
+
+impl Actor {
+    pub fn new(events: &Arc<EventLog>, name: &str, address: Option<SocketAddr>) -> Self {
+        Self { name: name.to_owned(), address, events: events.clone() }
+    }
+}
+
+impl fmt::Display for Actor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.address.map_or(Ok(()), |address| write!(f, " from {address}"))
+    }
+}
+
+impl fmt::Debug for Actor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 /// Logs what an operator did. `what` describes it without secrets, and is written as abridged JSON.
 pub fn operator(
-    by: &str,
+    by: &Actor,
     action: &'static str,
     what: &(impl Serialize + ?Sized),
     outcome: Result<(), &dyn fmt::Display>,
@@ -101,20 +142,32 @@ pub fn operator(
     write(by, action, &serde_json::to_value(what).unwrap_or_default(), outcome);
 }
 
-fn write(by: &str, action: &'static str, what: &Value, outcome: Result<(), &dyn fmt::Display>) {
-    let (by, what) = (&*abridge::name(by), abridge::json(what));
-    match outcome {
-        Ok(()) => tracing::info!(target: TARGET, event = action, outcome = "done", by, %what),
-        Err(error) => {
-            let why = abridge::message(&error.to_string());
-            tracing::info!(target: TARGET, event = action, outcome = "failed", by, %what, "{why}");
+fn write(by: &Actor, action: &'static str, what: &Value, outcome: Result<(), &dyn fmt::Display>) {
+    let (what, error) =
+        (abridge::json(what), outcome.err().map(|error| abridge::message(&error.to_string())));
+    let shown = by.to_string();
+    let shown = &*abridge::name(&shown);
+    match &error {
+        None => tracing::info!(target: TARGET, event = action, outcome = "done", by = shown, %what),
+        Some(why) => {
+            tracing::info!(target: TARGET, event = action, outcome = "failed", by = shown, %what, "{why}")
         }
     }
+    let record = if action == "publish" { EventLog::tally } else { EventLog::record };
+    record(
+        &by.events,
+        Event {
+            user: abridge::name(&by.name).into_owned(),
+            address: by.address.map(|address| address.to_string()).unwrap_or_default(),
+            error: error.unwrap_or_default(),
+            ..Event::new(EventKind::Admin, action, "", what)
+        },
+    );
 }
 
 /// As [`operator`], for an action with this result, which is returned.
 pub fn noted<T, E: fmt::Display>(
-    by: &str,
+    by: &Actor,
     action: &'static str,
     what: &(impl Serialize + ?Sized),
     result: Result<T, E>,
@@ -133,9 +186,9 @@ mod tests {
     fn lines_beyond_the_rate_are_counted() {
         let refusals = Refusals::default();
         let began = env::now();
-        let written = (0..100).filter(|_| refusals.may_write(began).is_some()).count();
+        let written = (0..100).filter(|_| refusals.may_write(began, false).is_some()).count();
         assert_eq!(written, LINES_PER_SECOND as usize);
-        assert_eq!(refusals.may_write(began + Duration::from_secs(1)), Some(80));
-        assert_eq!(refusals.may_write(began + Duration::from_secs(1)), Some(0));
+        assert_eq!(refusals.may_write(began + Duration::from_secs(1), false), Some(80));
+        assert_eq!(refusals.may_write(began + Duration::from_secs(1), false), Some(0));
     }
 }

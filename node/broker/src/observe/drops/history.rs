@@ -8,6 +8,7 @@ use state::DropReason;
 use state::shared::key_of;
 
 use super::{Discarded, DropStage};
+use crate::events::{Event, EventKind};
 use crate::tenants::Departed;
 
 /// Threads that drop messages for different clients rarely contend.
@@ -46,6 +47,18 @@ impl DropSummary {
         };
         let topic = if topic.is_empty() { String::new() } else { format!(" (last topic: {topic})") };
         format!("{count} {noun}{origin} {verb} dropped{period}: {detail}{topic}")
+    }
+
+    pub fn to_event(&self, client: &str) -> Event {
+        let &Self { count, first_ms, last_ms, .. } = self;
+        let topics = (!self.topic.is_empty()).then(|| self.topic.clone()).into_iter().collect();
+        Event {
+            count,
+            first_ms,
+            last_ms,
+            topics,
+            ..Event::new(EventKind::Drop, self.reason.name(), client, self.detail.to_owned())
+        }
     }
 
     fn new(discarded: &Discarded<'_>, now_ms: u64) -> Self {
@@ -135,6 +148,13 @@ impl History {
                 generation.retain(|client, _| !departed.owns(client));
             }
         }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (Box<str>, Vec<DropSummary>)> {
+        self.0.iter().flat_map(|shard| {
+            let shard = shard.lock();
+            shard.young.clone().into_iter().chain(shard.old.clone())
+        })
     }
 
     pub(super) fn of_client(&self, client: &str) -> Vec<DropSummary> {

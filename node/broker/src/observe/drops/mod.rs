@@ -175,6 +175,11 @@ impl Drops {
         self.history.forget(departed);
     }
 
+    /// The drops of all client ids.
+    pub fn by_client(&self) -> impl Iterator<Item = (Box<str>, Vec<DropSummary>)> {
+        self.history.all()
+    }
+
     /// The drops of a client id, whether or not it still has a session.
     pub fn of_client(&self, client: &str) -> Vec<DropSummary> {
         self.history.of_client(client)

@@ -1,4 +1,4 @@
-//! What has happened to this node's clients lately, for operators who look at one of them. Nothing of it is stored.
+//! The last connects and disconnects on this node. They are routine and frequent, so they are formatted only on demand.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use util::env;
 
 use crate::tenants::Departed;
 
-/// How many events a node remembers, those of refused log-ins counted apart: unauthenticated clients cause them.
+/// How many events a node remembers.
 const EVENTS_MAX: usize = 2_000;
 /// How long the client ids of remembered events may be in all, bytes.
 const IDS_MAX_BYTES: usize = 2 << 20;
@@ -37,11 +37,6 @@ pub enum Happened {
         why: Ended,
         closed_for: Option<ReasonCode>,
     },
-    /// A log-in was refused.
-    Refused {
-        address: Option<SocketAddr>,
-        why: &'static str,
-    },
 }
 
 impl Happened {
@@ -51,7 +46,6 @@ impl Happened {
             Self::Connected { .. } => "connected",
             Self::Ended { why: Ended::Closed(Cause::TakenOver), .. } => "taken_over",
             Self::Ended { .. } => "disconnected",
-            Self::Refused { .. } => "refused",
         }
     }
 
@@ -82,7 +76,6 @@ impl Happened {
                 };
                 closed_for.map_or_else(|| what.to_owned(), |reason| format!("{what}: {}", reason.name()))
             }
-            Self::Refused { address, why } => format!("login{}: {why}", from(address)),
         }
     }
 }
@@ -111,12 +104,11 @@ impl Events {
 
 /// The events of this node's clients.
 #[derive(Default)]
-pub struct ClientLog {
+pub struct ConnectionHistory {
     events: Mutex<Events>,
-    refusals: Mutex<Events>,
 }
 
-impl ClientLog {
+impl ConnectionHistory {
     pub(crate) fn connected(&self, conn: &Conn) {
         self.add(
             conn,
@@ -139,27 +131,15 @@ impl ClientLog {
         }
     }
 
-    pub(crate) fn refused(&self, client: &str, address: Option<SocketAddr>, why: &'static str) {
-        let event = ClientEvent { at_ms: env::wall_ms(), what: Happened::Refused { address, why } };
-        self.refusals.lock().add(client.into(), event);
-    }
-
     pub(super) fn forget(&self, departed: &Departed) {
-        let Self { events, refusals } = self;
-        for log in [events, refusals] {
-            let Events { events, ids_bytes } = &mut *log.lock();
-            events.retain(|(client, _)| !departed.owns(client));
-            *ids_bytes = events.iter().map(|(client, _)| client.len()).sum();
-        }
+        let Events { events, ids_bytes } = &mut *self.events.lock();
+        events.retain(|(client, _)| !departed.owns(client));
+        *ids_bytes = events.iter().map(|(client, _)| client.len()).sum();
     }
 
     /// The last events of a client, the newest first.
     pub fn of(&self, client: &str, max: usize) -> Vec<ClientEvent> {
-        let mut found: Vec<ClientEvent> = self.events.lock().of(client).take(max).collect();
-        found.extend(self.refusals.lock().of(client).take(max));
-        found.sort_by_key(|event| std::cmp::Reverse(event.at_ms));
-        found.truncate(max);
-        found
+        self.events.lock().of(client).take(max).collect()
     }
 }
 
@@ -169,26 +149,15 @@ mod tests {
 
     #[test]
     fn the_newest_events_are_kept_in_bounded_memory() {
-        let log = ClientLog::default();
-        for _ in 0..3 {
-            log.refused("a", None, "invalid username or password");
+        let (mut events, what) =
+            (Events::default(), Happened::Ended { why: Ended::Closed(Cause::Lost), closed_for: None });
+        for (client, kept) in [("a".to_owned(), EVENTS_MAX), ("b".repeat(IDS_MAX_BYTES / 4), 4)] {
+            let client: Arc<str> = client.into();
+            for at_ms in 0..=EVENTS_MAX as u64 {
+                events.add(client.clone(), ClientEvent { at_ms, what: what.clone() });
+            }
+            assert_eq!(events.events.len(), kept);
+            assert_eq!(events.of(&client).next().map(|event| event.at_ms), Some(EVENTS_MAX as u64));
         }
-        let texts = |client| log.of(client, 2).into_iter().map(|event| event.what.text()).collect::<Vec<_>>();
-        assert_eq!(texts("a"), ["login: invalid username or password"; 2]);
-        assert!(texts("b").is_empty());
-        for _ in 0..EVENTS_MAX {
-            log.refused("b", None, "banned");
-        }
-        assert!(texts("a").is_empty());
-        let long = "c".repeat(IDS_MAX_BYTES / 4);
-        for _ in 0..10 {
-            log.refused(&long, None, "banned");
-        }
-        let refusals = log.refusals.lock();
-        assert!(
-            refusals.events.len() <= 4 && refusals.ids_bytes <= IDS_MAX_BYTES,
-            "{}",
-            refusals.events.len()
-        );
     }
 }
