@@ -84,6 +84,10 @@ pub(super) enum Question {
     Listeners,
     /// Its certificates and revocation lists.
     Expiries,
+    /// Its samples of a work queue, stream or flow.
+    Trend {
+        series: String,
+    },
     /// The matches in its event log.
     Events(events::Search),
     /// Its running configuration, without secrets.
@@ -235,6 +239,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::Config => json(&configuration::here(&node)),
         Question::Expiries => json(&expiries::of_files(&node)),
         Question::Events(search) => json(&events::here(&node, &member, search)),
+        Question::Trend { series } => json(&node.trends().of(&series)),
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
         Question::Readers { stream, tenant, limit } => {

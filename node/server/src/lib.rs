@@ -43,6 +43,7 @@ mod system_memory;
 pub mod testing;
 mod ticket_exchange;
 pub mod traces;
+mod trends;
 mod volume;
 
 use std::path::Path;
@@ -67,6 +68,7 @@ pub use recover::Survivor;
 pub use reload::{ReloadError, reload};
 pub use restore::{BackupStream, RestoreSource};
 pub use survey::{Lag, Laggard, Surveys};
+pub use trends::{TrendSample, Trends};
 
 /// The path as text, for messages.
 fn shown(path: &Path) -> String {

@@ -37,3 +37,22 @@ pub struct HistoryPoint {
     /// p99 of the same latency.
     pub publish_p99_us: Option<u64>,
 }
+
+/// Up to 15 minutes of a work queue, stream or flow, sampled every 10 seconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Trend {
+    /// Oldest first.
+    pub samples: Vec<TrendPoint>,
+    /// Nodes that did not respond.
+    pub unanswered: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrendPoint {
+    /// Unix time in milliseconds.
+    pub at_ms: u64,
+    /// Fields of the resource at that time.
+    pub values: std::collections::BTreeMap<String, u64>,
+    /// For a flow, the nodes whose counters were summed, sorted by name.
+    pub nodes: Vec<String>,
+}

@@ -350,6 +350,9 @@ fn streams() -> Vec<Route> {
             .named("addStream", "Create a stream")
             .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/streams/{name}", streams::show).for_tenants().named("getStream", "Get a stream"),
+        get(VIEWER, "/api/v1/streams/{name}/history", live::history::trends::of_stream)
+            .for_tenants()
+            .named("getStreamHistory", "Get the last 15 minutes of a stream's counters"),
         put(ADMIN, "/api/v1/streams/{name}", streams::set)
             .for_tenants()
             .named("setStream", "Create a stream, or replace its whole configuration")
@@ -389,6 +392,9 @@ fn queues() -> Vec<Route> {
         get(VIEWER, "/api/v1/queues/{name}", queues::show)
             .for_tenants()
             .named("getQueue", "Get a work queue"),
+        get(VIEWER, "/api/v1/queues/{name}/history", live::history::trends::of_queue)
+            .for_tenants()
+            .named("getQueueHistory", "Get the last 15 minutes of a work queue's counters"),
         put(ADMIN, "/api/v1/queues/{name}", queues::set)
             .for_tenants()
             .named("setQueue", "Create a work queue, or replace its whole configuration")
@@ -448,6 +454,9 @@ fn flows() -> Vec<Route> {
             .for_tenants()
             .named("getFlow", "Get a flow and its status on each node")
             .fails(&[Conflict]),
+        get(VIEWER, "/api/v1/flows/{name}/history", live::history::trends::of_flow)
+            .for_tenants()
+            .named("getFlowHistory", "Get the last 15 minutes of a flow's counters"),
         put(ADMIN, "/api/v1/flows/{name}", flows::set)
             .for_tenants()
             .named("setFlow", "Add or replace a flow")

@@ -27,7 +27,16 @@ fn viewers_cannot_read_or_change_streams_and_dead_letters() {
         sections.flat_map(|(_, routes)| routes).filter(|route| [ANYBODY, VIEWER].contains(&route.role));
     assert_eq!(
         open.map(|route| route.id).collect::<Vec<_>>(),
-        ["listStreams", "getStream", "listStreamReaders", "listQueues", "getQueue", "listQueueWorkers"]
+        [
+            "listStreams",
+            "getStream",
+            "getStreamHistory",
+            "listStreamReaders",
+            "listQueues",
+            "getQueue",
+            "getQueueHistory",
+            "listQueueWorkers"
+        ]
     );
 }
 
@@ -142,6 +151,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
             r#""revision":1"#,
         ),
         ("listFlows", "/api/v1/flows", none.clone(), 200, r#""name":"hot""#),
+        ("getFlowHistory", "/api/v1/flows/hot/history", none.clone(), 200, r#""unanswered":[]"#),
         ("getFlow", "/api/v1/flows/hot", none.clone(), 200, "topic:hot/${t}"),
         ("pauseFlow", "/api/v1/flows/hot/pause", none.clone(), 200, r#""paused":true"#),
         ("resumeFlow", "/api/v1/flows/hot/resume", none.clone(), 200, r#""revision":3"#),
@@ -169,6 +179,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("addStream", "/api/v1/streams", json!({ "name": "s", "filters": ["x"] }), 200, r#""messages":0"#),
         ("setStream", "/api/v1/streams/s", json!({ "filters": ["y"] }), 200, r#""filters":["y"]"#),
         ("listStreams", "/api/v1/streams", none.clone(), 200, r#""name":"s""#),
+        ("getStreamHistory", "/api/v1/streams/s/history", none.clone(), 200, r#""unanswered":[]"#),
         ("getStream", "/api/v1/streams/s", none.clone(), 200, r#""next_offset":0"#),
         ("listStreamReaders", "/api/v1/streams/s/readers", none.clone(), 200, r#""unanswered":[]"#),
         ("readStream", "/api/v1/streams/s/messages?start=last:1", none.clone(), 200, r#""end":true"#),
@@ -178,6 +189,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("addQueue", "/api/v1/queues", json!({ "name": "q", "filters": ["x"] }), 200, r#""prefetch":1"#),
         ("setQueue", "/api/v1/queues/q", json!({ "filters": ["x"], "prefetch": 9 }), 200, r#""prefetch":9"#),
         ("listQueues", "/api/v1/queues", none.clone(), 200, r#""name":"q""#),
+        ("getQueueHistory", "/api/v1/queues/q/history", none.clone(), 200, r#""unanswered":[]"#),
         ("getQueue", "/api/v1/queues/q", none.clone(), 200, r#""jobs":0"#),
         ("listQueueWorkers", "/api/v1/queues/q/workers", none.clone(), 200, r#""unanswered":[]"#),
         ("listJobs", "/api/v1/queues/q/jobs", none.clone(), 200, r#""next":null"#),

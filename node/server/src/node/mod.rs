@@ -48,6 +48,7 @@ use super::reach::Reach;
 use super::survey::Surveys;
 use super::sys::Sys;
 use super::{descriptors, drain};
+use crate::Trends;
 use config::Config;
 
 /// How often to check whether all clients have gone.
@@ -139,6 +140,7 @@ struct Monitors {
     reach: Arc<Reach>,
     sys: Sys,
     surveys: Surveys,
+    trends: Trends,
     events: Arc<EventLog>,
     tracer: Arc<Tracer>,
     traces: Arc<Traces>,
@@ -179,6 +181,7 @@ impl Node {
                 reach: Arc::default(),
                 sys: Sys::default(),
                 surveys: Surveys::default(),
+                trends: Trends::default(),
                 events: Arc::default(),
                 tracer,
                 traces,
@@ -199,6 +202,10 @@ impl Node {
 
     pub fn info(&self) -> &NodeInfo {
         &self.info
+    }
+
+    pub fn trends(&self) -> &Trends {
+        &self.monitors.trends
     }
 
     pub fn events(&self) -> &Arc<EventLog> {

@@ -5,6 +5,7 @@ mod ring;
 mod series;
 #[cfg(test)]
 mod tests;
+pub mod trends;
 
 use std::io;
 use std::sync::Arc;

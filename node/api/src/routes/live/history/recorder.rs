@@ -18,6 +18,8 @@ pub async fn run(node: Weak<Node>) {
         tokio::time::sleep(until_next_reading(env::wall_ms())).await;
         let Some(node) = node.upgrade().filter(|node| !node.lifecycle().is_stopping()) else { return };
         let slot = nearest_boundary(env::wall_ms()).saturating_sub(1);
+        let sampled = node.clone();
+        env::blocking(move || super::trends::record(&sampled, (slot + 1) * SLOT_MS)).await;
         let reading = Reading::take(&node, previous.as_ref()).await;
         let sample = reading.as_ref().zip(previous.as_ref()).map(|(now, before)| now.since(before));
         previous = reading;
