@@ -63,6 +63,7 @@ mod identities;
 mod idle;
 mod idle_log;
 mod import;
+mod inspection;
 mod isolation_buffers;
 mod isolation_disk;
 mod isolation_flows;

@@ -22,7 +22,7 @@ use super::routes::live::history;
 use super::routes::live::notifier::Notifier;
 use super::routes::live::vitals::Vitals;
 use super::routes::{
-    clients, configuration, events, expiries, nodes, presubscriptions, queues, settings, streams,
+    clients, configuration, events, expiries, jobs, nodes, presubscriptions, queues, settings, streams,
     subscriptions, unreadable,
 };
 use super::subscriptions::SubscriptionFilter;
@@ -84,6 +84,11 @@ pub(super) enum Question {
     Listeners,
     /// Its certificates and revocation lists.
     Expiries,
+    /// Which of its workers have these jobs.
+    JobWorkers {
+        queue: String,
+        jobs: std::collections::BTreeSet<u64>,
+    },
     /// Its samples of a work queue, stream or flow.
     Trend {
         series: String,
@@ -205,6 +210,9 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
     if let Question::Workers { queue, tenant, limit } = question {
         return json(&queues::workers_here(&node, &member, View(tenant), &queue, limit).await);
     }
+    if let Question::JobWorkers { queue, jobs } = question {
+        return json(&jobs::workers_here(&member, &queue, &jobs).await);
+    }
     if let Question::Probe { ranges, next_offset } = question {
         return json(&unreadable::probe_here(&member, ranges, next_offset).await);
     }
@@ -252,6 +260,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         | Question::ScanClients { .. }
         | Question::Worst { .. }
         | Question::Probe { .. }
+        | Question::JobWorkers { .. }
         | Question::Queue { .. }
         | Question::Workers { .. } => json(&false),
     })

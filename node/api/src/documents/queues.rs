@@ -182,6 +182,18 @@ pub struct JobInfo {
     pub age_ms: u64,
     /// The rest of its Message Expiry Interval: 0 if it has expired; `null`: it has none.
     pub expires_in_ms: Option<u64>,
+    /// Present while a worker has the job, if its node responds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<JobWorker>,
+}
+
+/// The worker that has a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobWorker {
+    pub client_id: String,
+    pub node: String,
+    /// Time until the attempt exceeds its ack timeout.
+    pub deadline_in_ms: u64,
 }
 
 /// Why an attempt at a job failed.

@@ -12,7 +12,7 @@ pub(super) mod events;
 pub(super) mod expiries;
 pub(super) mod flows;
 mod groups;
-mod jobs;
+pub(super) mod jobs;
 mod keys;
 pub(super) mod live;
 mod log;

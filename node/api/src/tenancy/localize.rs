@@ -13,8 +13,8 @@ use crate::messages::{RetainedInfo, RetainedItem, RetainedMessage, RetainedPage}
 use crate::presence::{UserClient, UserPresence};
 use crate::presubscriptions::{GroupInfo, GroupPage, MemberPage, Subscribed, SubscribedFilter};
 use crate::queues::{
-    DeadLetter, DeadLetterInfo, DeadLetterPage, Job, JobInfo, JobPage, QueueInfo, QueueList, WorkerInfo,
-    WorkerList,
+    DeadLetter, DeadLetterInfo, DeadLetterPage, Job, JobInfo, JobPage, JobWorker, QueueInfo, QueueList,
+    WorkerInfo, WorkerList,
 };
 use crate::settings::{BanInfo, BanPage, GeneratedUser, UserBatchResult, UserInfo, UserPage};
 use crate::streams::{ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage};
@@ -151,7 +151,8 @@ localize! {
     WorkerInfo { client_id: name }
     JobPage { jobs: nested }
     Job { info: nested, publisher: name }
-    JobInfo { topic: topic }
+    JobInfo { topic: topic, worker: nested }
+    JobWorker { client_id: name }
     DeadLetterPage { dead_letters: nested }
     DeadLetter { info: nested, publisher: name }
     DeadLetterInfo { topic: topic }

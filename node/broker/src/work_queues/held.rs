@@ -75,6 +75,14 @@ impl Held {
         self.deliveries.len() - self.live
     }
 
+    /// The IDs of the live jobs, and when their attempts time out.
+    pub(super) fn deadlines(&self) -> Vec<(u64, Instant)> {
+        self.deliveries
+            .iter()
+            .filter_map(|delivery| Some((delivery.job.job_id, deadline_of(delivery, self.waiting_deadline)?)))
+            .collect()
+    }
+
     fn live_deliveries(&self) -> impl Iterator<Item = &Delivery> {
         self.deliveries.iter().filter(|delivery| delivery.is_live())
     }

@@ -75,6 +75,8 @@ pub struct WorkerInfo {
     pub in_flight: usize,
     /// The part of them that has exceeded the ack timeout.
     pub overdue: usize,
+    /// The IDs of the others, and when they will.
+    pub deadlines: Vec<(u64, util::env::Instant)>,
     /// It is stuck or keeps failing, so it gets only one job at a time, and few of them while a healthy worker exists.
     pub is_suspect: bool,
 }

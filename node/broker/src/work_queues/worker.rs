@@ -250,6 +250,7 @@ impl Worker {
             client: self.conn.client().into(),
             in_flight: self.held.len(),
             overdue: self.held.overdue(),
+            deadlines: self.held.deadlines(),
             is_suspect: self.is_suspect(),
         }
     }
