@@ -178,6 +178,9 @@ impl Guard {
 
     /// Brings the state up to date first, because the caller's key is part of it.
     async fn handle(&self, mut parts: Parts, body: Body, next: Next) -> Result<Response, ApiError> {
+        if parts.uri.path() == mqtt::PATH {
+            mqtt::adopt_watch_token(&mut parts.headers);
+        }
         if self.needed(&parts).is_some_and(|needed| needed != Role::Viewer) {
             self.wait_for_keys().await?;
         }
@@ -297,6 +300,7 @@ impl Guard {
         match request.extensions.get::<MatchedPath>().map(MatchedPath::as_str) {
             Some(METRICS) if self.access.metrics_public => None,
             Some(page::ROOT) if page::is_wanted(&request.headers) => None,
+            Some(mqtt::PATH) if mqtt::watch_token(&request.headers).is_some() => Some(Role::Admin),
             // Its clients log in by MQTT.
             Some(page::FILES | mqtt::PATH) => None,
             // A program gets the same answer as on any path that does not exist.

@@ -1,14 +1,17 @@
 //! MQTT over WebSocket on the port of the API, so that a page reaches the broker wherever it was loaded from. Clients log
-//! in like those of other listeners.
+//! in like those of other listeners, except for an administrator's watch.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
-use broker::audit::Refusals;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use broker::audit::{self, Refusals};
 use config::Config;
 use hyper_util::rt::TokioIo;
 use net::{AllowedOrigin, Kind, Metric, OriginPolicy, Piped, serve_websocket, websocket};
@@ -20,7 +23,8 @@ use util::env;
 use super::ErrorKind;
 use super::caller::{Caller, Via};
 use super::error::ApiError;
-use super::guard::{Hosts, forbidden, text};
+use super::fence;
+use super::guard::{Hosts, forbidden, is_still_admitted, text};
 use super::origin::is_member;
 use super::serve::ConnectionPermit;
 
@@ -30,6 +34,41 @@ pub(super) const PATH: &str = "/mqtt";
 const LISTENER: &str = "api";
 /// Most clients at a time. They take the place of other callers of the API.
 const CLIENTS_MAX: usize = 500;
+
+/// The subprotocol that asks for a watch. Browsers cannot set headers on a WebSocket, so a dot and the bearer token in
+/// base64url may follow it.
+const WATCH_PROTOCOL: &str = "rookery.watch";
+/// How often a watch's credential is checked.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `None`: the request is not for a watch.
+pub(super) fn watch_token(headers: &HeaderMap) -> Option<&str> {
+    text(headers, header::SEC_WEBSOCKET_PROTOCOL)?
+        .split(',')
+        .find_map(|offered| offered.trim().strip_prefix(WATCH_PROTOCOL))
+}
+
+/// Moves a watch's token to where the guard expects it.
+pub(super) fn adopt_watch_token(headers: &mut HeaderMap) {
+    let token = watch_token(headers).and_then(|token| URL_SAFE_NO_PAD.decode(token.strip_prefix('.')?).ok());
+    if let Some(value) =
+        token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat()).ok())
+    {
+        headers.insert(header::AUTHORIZATION, value);
+    }
+}
+
+/// Completes when the caller's credential is revoked, has expired, or can no longer be verified.
+async fn revoked(node: Weak<Node>, caller: Caller) {
+    while let Some(node) = node.upgrade() {
+        let has_lease = node.member().is_some_and(|member| member.broker.node.has_lease());
+        if !((has_lease || fence::confirm(&node).await) && is_still_admitted(&node, &caller)) {
+            return;
+        }
+        drop(node);
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+    }
+}
 
 /// Room for clients, and the log of those that are refused.
 pub(super) struct Room {
@@ -87,7 +126,7 @@ pub(super) async fn open(
 }
 
 fn upgrade(
-    node: &Node,
+    node: &Arc<Node>,
     caller: &Caller,
     room: &Room,
     mut request: Request,
@@ -105,7 +144,10 @@ fn upgrade(
         note(Metric::AddressesRefused, why);
         forbidden(why)
     };
-    if !caller.is_local && !is_open_to_others(&node.config()) {
+    // The guard authenticates only requests for a watch.
+    let is_observer =
+        caller.admission.role() == Some(auth::Role::Admin) && caller.admission.tenant().is_none();
+    if !is_observer && !caller.is_local && !is_open_to_others(&node.config()) {
         return Err(refuse_address(
             "MQTT over WebSocket is restricted to this machine, because no WebSocket listener is open to \
              remote clients: enable listeners.wss and TLS for the API, without a tenant, client \
@@ -137,13 +179,25 @@ fn upgrade(
     if is_full(&context) {
         return Err(full());
     }
-    let from = Piped { address, listener: LISTENER, is_encrypted: node.config().api.tls_files().is_some() };
+    let from = Piped {
+        address,
+        listener: LISTENER,
+        is_observer,
+        is_encrypted: node.config().api.tls_files().is_some(),
+    };
     let place = request.extensions().get::<ConnectionPermit>().cloned();
     let upgraded = hyper::upgrade::on(&mut request);
+    if is_observer {
+        audit::operator(&caller.name, "watch_start", &serde_json::json!({}), Ok(()));
+    }
+    let revoked = revoked(Arc::downgrade(node), caller.clone());
     env::spawn(async move {
         // It fails if the client has gone.
         if let Ok(stream) = upgraded.await {
-            serve_websocket(TokioIo::new(stream), from, context).await;
+            tokio::select! {
+                () = serve_websocket(TokioIo::new(stream), from, context) => {}
+                () = revoked, if is_observer => {}
+            }
         }
         drop((place, permit));
     });

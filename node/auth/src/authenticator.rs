@@ -8,6 +8,7 @@ use mqtt::Tenant;
 use zeroize::Zeroizing;
 
 use super::{Certificate, Claim, CredentialRevision, Failure, FailureHistory, Rules, SubscriptionTemplate};
+use crate::{Actions, Effect, Rule, TopicPattern};
 
 /// A client's password. It is never printed, and is wiped when dropped.
 #[derive(Clone, PartialEq, Eq)]
@@ -86,6 +87,13 @@ pub struct Principal {
 }
 
 impl Principal {
+    /// An administrator whom the HTTP API has authenticated. It may subscribe to anything, and publish nothing.
+    pub fn observer() -> Arc<Self> {
+        let rule = |effect, actions| Rule::new(effect, actions, vec![TopicPattern::everything()]);
+        let rules = Rules([rule(Effect::Allow, Actions::SUBSCRIBE), rule(Effect::Deny, Actions::ANY)].into());
+        Arc::new(Self { name: "$admin".into(), method: "api", rules, ..Self::default() })
+    }
+
     /// A principal with a name and a method alone.
     pub fn new(name: impl Into<Arc<str>>, method: &'static str) -> Arc<Self> {
         Arc::new(Self { name: name.into(), method, ..Self::default() })

@@ -28,6 +28,8 @@ pub struct Piped {
     /// The name of the listener that accepted it.
     pub listener: &'static str,
     pub is_encrypted: bool,
+    /// See [`Transport::is_observer`].
+    pub is_observer: bool,
 }
 
 struct PipeTransport {
@@ -81,6 +83,10 @@ impl Transport for PipeTransport {
 
     fn is_encrypted(&self) -> bool {
         self.from.is_some_and(|from| from.is_encrypted)
+    }
+
+    fn is_observer(&self) -> bool {
+        self.from.is_some_and(|from| from.is_observer)
     }
 
     fn listener(&self) -> Option<&'static str> {

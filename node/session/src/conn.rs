@@ -248,6 +248,11 @@ impl Conn {
         self.transport.address()
     }
 
+    /// See [`Transport::is_observer`].
+    pub fn is_observer(&self) -> bool {
+        self.transport.is_observer()
+    }
+
     /// The names in the client's verified certificate; `None`: it sent none.
     pub fn certificate(&self) -> Option<Arc<Certificate>> {
         self.transport.certificate()

@@ -118,6 +118,11 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// Whether the HTTP API has authenticated the client as an [observer](auth::Principal::observer).
+    fn is_observer(&self) -> bool {
+        false
+    }
+
     /// Whether the client uses TLS to this node.
     fn is_encrypted(&self) -> bool {
         false

@@ -62,6 +62,12 @@ impl Authentication {
     }
 
     pub fn log_in(self: &Arc<Self>, conn: &Arc<Conn>, connect: &Connect<'_>) -> LogIn {
+        if conn.is_observer() {
+            self.when_leased(conn, 0, |_, conn| {
+                conn.handshake().authenticated(Outcome::success(Vec::new(), Principal::observer()))
+            });
+            return LogIn::Later;
+        }
         let certificate = conn.certificate();
         let has_credentials =
             connect.username.is_some() || connect.password.is_some() || certificate.is_some();
@@ -338,6 +344,10 @@ impl Authentication {
         }
         if let Some(failure) = self.tenant_refusal(conn, request.client_id, user) {
             return Some(failure);
+        }
+        if conn.is_observer() {
+            // A watch leaves nothing behind, and takes over no device's session.
+            return (request.expiry_s != 0 || !request.client_id.starts_with("page-")).then_some(NOT_ITS_ID);
         }
         let names = conn.namespace();
         if !self
