@@ -129,3 +129,11 @@ pub struct UserQuotas {
     /// Backlog bytes and the subscriptions of clean sessions are measured only under a quota for them.
     pub usage: Usage,
 }
+
+/// The users that have quotas of their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UserQuotasPage {
+    pub users: Vec<UserQuotas>,
+    /// The cursor of the next page; `null` on the last page.
+    pub next: Option<String>,
+}

@@ -582,6 +582,9 @@ fn tenants() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         get(ADMIN, "/api/v1/tenants/{name}/contents", tenants::removal::contents)
             .named("getTenantContents", "Count what removing a tenant would delete"),
+        get(ADMIN, "/api/v1/user-quotas", settings::quotas::list)
+            .for_tenants()
+            .named("listUserQuotas", "List the users that have quotas of their own"),
         get(VIEWER, "/api/v1/users/{name}/quotas", settings::quotas::show)
             .for_tenants()
             .named("getUserQuotas", "Get a user's quotas and usage"),

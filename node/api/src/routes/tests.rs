@@ -212,6 +212,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("getTenantContents", "/api/v1/tenants/new/contents", none.clone(), 200, r#""contents":[]"#),
         ("removeTenant", "/api/v1/tenants/new", none.clone(), 200, "null"),
         ("setUserQuotas", "/api/v1/users/ann/quotas", json!({ "sessions": 7 }), 200, r#""sessions":7"#),
+        ("listUserQuotas", "/api/v1/user-quotas", none.clone(), 200, r#""name":"ann""#),
         ("getUserQuotas", "/api/v1/users/ann/quotas", none.clone(), 200, r#""name":"ann""#),
         ("getBackup", "/api/v1/backup", none.clone(), 200, ""),
         ("getRebalance", "/api/v1/cluster/rebalance", none.clone(), 200, r#""state":"idle""#),

@@ -19,7 +19,7 @@ use crate::queues::{
 use crate::settings::{BanInfo, BanPage, GeneratedUser, UserBatchResult, UserInfo, UserPage};
 use crate::streams::{ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage};
 use crate::subscriptions::{SubscriptionInfo, SubscriptionPage};
-use crate::tenants::UserQuotas;
+use crate::tenants::{UserQuotas, UserQuotasPage};
 
 pub trait Localize {
     fn localize(&mut self, tenant: &Tenant);
@@ -124,6 +124,7 @@ localize! {
     UserInfo { name: name }
     UserBatchResult { generated: nested, existing: name }
     GeneratedUser { name: name }
+    UserQuotasPage { users: nested, next: cursor }
     UserQuotas { name: name }
     GroupPage { groups: nested, next: cursor }
     GroupInfo { name: name }

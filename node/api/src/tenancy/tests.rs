@@ -125,6 +125,9 @@ async fn every_route_refuses_a_tenants_key_or_answers_as_if_the_tenant_were_the_
     let (acme, other) = (root.declare("acme").await, root.declare("acme2").await);
     root.populate("foreign").await;
     other.populate("foreign").await;
+    for (operator, user) in [(&root, "foreign"), (&other, "foreign"), (&acme, "ann")] {
+        operator.expect(&format!("PUT users/{user}/quotas"), json!({ "sessions": 7 })).await;
+    }
     let key = acme.with_key(json!({ "name": "k", "role": "admin" })).await;
     let users = key.expect("POST users", json!({ "users": [{ "name": "device" }] })).await;
     let password = users["generated"][0]["password"].as_str().expect("a password");

@@ -5,16 +5,45 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use server::{Member, Node};
-use state::Change;
+use state::{Change, SettingsTable, Span, Walked, walk_settings};
+use util::env;
 
 use super::users::check_tenant;
 use super::{NAME_MAX_BYTES, change, user_of_cluster};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::member_of;
-use crate::request::{Body, Reply, run_to_completion};
+use crate::request::{Body, Paging, Query, Reply, page_limit, run_to_completion};
 use crate::tenancy::{Name, View};
-use crate::tenants::{QuotasRequest, UserQuotas};
+use crate::tenants::{QuotasRequest, UserQuotas, UserQuotasPage};
+
+pub async fn list(
+    State(node): State<Arc<Node>>,
+    view: View,
+    Query(Paging { mut cursor, limit }): Query<Paging>,
+) -> Reply<UserQuotasPage> {
+    let member = member_of(&node)?;
+    let limit = page_limit(limit);
+    let page = env::blocking(move || {
+        let mut names = Vec::new();
+        while let Walked::Paused(at) = walk_settings(
+            || member.broker.state(),
+            SettingsTable::UserQuotas,
+            &Span::after(cursor.take()),
+            &|name| view.has_name(name),
+            &mut |name| {
+                names.push(name.to_owned());
+                names.len() < limit
+            },
+        ) {
+            cursor = Some(at);
+        }
+        let next = names.get(limit - 1).cloned();
+        let users = names.into_iter().map(|name| info(&member, name)).collect();
+        view.json(UserQuotasPage { users, next })
+    });
+    Ok(page.await)
+}
 
 pub async fn show(State(node): State<Arc<Node>>, view: View, Name(name): Name) -> Reply<UserQuotas> {
     let member = member_of(&node)?;

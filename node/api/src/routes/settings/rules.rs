@@ -6,6 +6,8 @@ use auth::{Ask, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, Tenant, tenant, topic};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use server::Node;
 use state::Change;
 
@@ -15,7 +17,7 @@ use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::guard::forbidden;
 use crate::members::member_of;
-use crate::request::{Body, Reply, run_to_completion};
+use crate::request::{Body, Query, Reply, run_to_completion};
 use crate::routes::messages::levels_max;
 use crate::settings::{CheckRequest, Checked, RuleList, RulesRequest};
 use crate::tenancy::View;
@@ -36,18 +38,27 @@ fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
     Ok(RuleList { revision, rules: rules.0.iter().map(ToString::to_string).collect() })
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub struct RuleOwner {
+    /// With `tenant`, lets an administrator of the cluster replace that tenant's own rules.
+    #[serde(default)]
+    own: bool,
+}
+
 /// Replaces all rules. If the request names a revision, they must still have it.
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
     view: View,
+    Query(RuleOwner { own }): Query<RuleOwner>,
     Body(RulesRequest { rules, revision }): Body<RulesRequest>,
 ) -> Reply<RuleList> {
     let rules = rules_of(&rules, view.tenant())?;
     let wanted = match view.tenant() {
+        None if own => return Err(ApiError::invalid("own requires the parameter tenant")),
         None => Change::SetRules { rules, expected: revision },
         // An operator's `rules add --tenant` edits the cluster's list, so `rules rm --tenant` must not edit another.
-        Some(_) if caller.admission.tenant().is_none() => {
+        Some(_) if caller.admission.tenant().is_none() && !own => {
             return Err(ApiError::invalid(
                 "only a tenant's key changes its own rules; for the cluster's, omit --tenant (tenant), and unset \
                  ROOKERY_TENANT",
