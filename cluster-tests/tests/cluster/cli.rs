@@ -279,6 +279,9 @@ fn flows(folder: &Path, operator: &mut Operator) {
     fs::write(&file, "[cold]\nsql = 'SELECT * FROM \"hall/+\"'\nto = 'topic:other'\n").expect("written");
     operator.run("flow import", &format!("{} --prune", file.display()), "");
     operator.run("flow rm", "cold", "");
+    operator.run("export", "", "");
+    operator.run("apply", "-", "[flows.applied]\nsql = 'SELECT * FROM \"hall/+\"'\nto = 'topic:other'\n");
+    operator.run("apply", "- --prune --discard-messages", "[flows]\n");
     let file = folder.join("plant.proto");
     fs::write(&file, "message Reading { optional double temp = 1; }").expect("written");
     operator.run("schema add", &format!("plant {}", file.display()), "");

@@ -156,8 +156,11 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
     "mqtt sub", "failover test", "config check", "config example", "config schema", "config running", "config reload",
     "completions", "man", "cluster rebalance", "tenants add", "tenants set", "users quotas", "schema add", "schema rm",
-    "archive status", "archive restore", "backup copy",
+    "archive status", "archive restore", "backup copy", "export",
 ];
+
+/// Commands that never prompt, and refuse to discard messages without an option. `definitions` tests that.
+const REFUSING_COMMANDS: &[&str] = &["apply"];
 
 /// Routes that discard no stored messages, besides every GET.
 #[rustfmt::skip]
@@ -414,7 +417,8 @@ impl Lab {
 
     fn check_that_everything_is_classified(&self) {
         let in_cases = CASES.iter().filter_map(|case| Some(case.command?.0));
-        let classified: BTreeSet<&str> = in_cases.chain(HARMLESS_COMMANDS.iter().copied()).collect();
+        let classified: BTreeSet<&str> =
+            in_cases.chain(HARMLESS_COMMANDS.iter().chain(REFUSING_COMMANDS).copied()).collect();
         let verbs = VERBS.iter().map(|(verb, _)| *verb);
         let verbs: BTreeSet<&str> =
             verbs.filter(|verb| !verb.ends_with(" ls") && !verb.ends_with(" show")).collect();

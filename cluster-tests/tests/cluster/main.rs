@@ -29,6 +29,7 @@ mod cut_off;
 mod dashboard;
 mod database_auth;
 mod dedup;
+mod definitions;
 mod delayed;
 mod delayed_ack;
 mod delivery_events;

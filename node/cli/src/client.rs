@@ -144,6 +144,16 @@ impl Api {
         self.json(Method::POST, path, Body::from_stream(pieces)).await
     }
 
+    /// The response to a GET as text, without a size limit.
+    pub async fn get_text(&self, path: &str) -> Result<String, Failure> {
+        let mut download = self.download(path).await?;
+        let mut bytes = Vec::new();
+        while let Some(chunk) = download.next().await? {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
     /// Streams the response to a GET, which may be large.
     pub async fn download(&self, path: &str) -> Result<Download, Failure> {
         let way = self.node().await;

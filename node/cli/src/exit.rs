@@ -23,11 +23,13 @@ pub enum Exit {
     Broken = 8,
     /// The cluster has removed this node: no restart changes that.
     Removed = 9,
+    /// `apply --dry-run` found changes to make.
+    Differs = 10,
 }
 
 impl Exit {
     /// Every code with its meaning.
-    pub const ALL: [(Self, &str); 10] = [
+    pub const ALL: [(Self, &str); 11] = [
         (Self::Ok, "success"),
         (Self::Error, "error"),
         (Self::Usage, "invalid usage or configuration"),
@@ -38,11 +40,12 @@ impl Exit {
         (Self::Unauthorized, "unauthorized"),
         (Self::Broken, "a check found acknowledged messages lost, duplicated or out of order"),
         (Self::Removed, "this node was removed from its cluster and must rejoin"),
+        (Self::Differs, "a dry run found that the cluster differs from the definitions file"),
     ];
 
     /// The table in the long help.
     pub fn help() -> String {
-        let codes = Self::ALL.map(|(exit, meaning)| format!("  {}  {meaning}\n", exit as u8)).concat();
+        let codes = Self::ALL.map(|(exit, meaning)| format!("{:>3}  {meaning}\n", exit as u8)).concat();
         format!("Exit codes:\n{codes}\nData goes to stdout, everything else to stderr.")
     }
 }
@@ -114,7 +117,7 @@ mod tests {
     #[test]
     fn the_codes_are_listed_in_order() {
         let codes = Exit::ALL.map(|(exit, _)| exit as u8);
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
         assert!(Exit::help().contains("\n  6  timed out\n"));
     }
 }

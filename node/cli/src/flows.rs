@@ -16,7 +16,7 @@ use super::exit::{Exit, Failure};
 use super::listing::{ensure_complete, list, query};
 use super::{input, out};
 
-const FILE: &str = "/api/v1/flows.toml";
+pub(super) const FILE: &str = "/api/v1/flows.toml";
 /// The field of a definition in which a newer node may report an unknown value.
 const GUARANTEE: &str = "guarantee";
 
@@ -96,11 +96,7 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
         FlowCommand::Pause { api, name } => act(&Api::new(api.api), &name, "pause", format).await,
         FlowCommand::Resume { api, name } => act(&Api::new(api.api), &name, "resume", format).await,
         FlowCommand::Export(api) => {
-            let (mut file, mut text) = (Api::new(api.api).download(FILE).await?, Vec::new());
-            while let Some(piece) = file.next().await? {
-                text.extend_from_slice(&piece);
-            }
-            out::file(format, "a file of flows", &String::from_utf8_lossy(&text))
+            out::file(format, "a file of flows", &Api::new(api.api).get_text(FILE).await?)
         }
         FlowCommand::Import { api, file, prune, dry_run, yes } => {
             let (api, text) = (Api::new(api.api), input::text(&file)?);

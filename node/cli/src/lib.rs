@@ -14,6 +14,7 @@ mod clients;
 mod cluster;
 mod completions;
 mod config;
+mod definitions;
 mod delayed;
 mod dev;
 mod endpoint;
@@ -102,6 +103,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Bridge(args::BridgeCommand::Add(args)) => block_on(flows::bridge::add(args, format)),
         Command::Flow(command) => block_on(flows::run(command, format)),
         Command::Schema(command) => block_on(schemas::run(command, format)),
+        Command::Export(args) => block_on(definitions::export(args, format)),
+        Command::Apply(args) => block_on(definitions::apply(args, format)),
         Command::Import(args) => block_on(import::run(args, format)),
         Command::Events { api, filter, kind } => block_on(events::events(api, filter, kind, format)),
         Command::Alarms { node, filter } => block_on(events::alarms(node, filter, format)),

@@ -23,7 +23,8 @@ struct Page<T> {
         alias = "messages",
         alias = "subscriptions",
         alias = "tenants",
-        alias = "topics"
+        alias = "topics",
+        alias = "users"
     )]
     items: Vec<T>,
     next: Option<String>,

@@ -18,9 +18,13 @@ const MAX_BYTES: u64 = 65_535;
 /// The password of an MQTT client: from the file, or from the environment if none is given.
 pub fn of_client(file: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
     match file {
-        None => Ok(std::env::var_os(VARIABLE).map(|password| normalized(password.as_encoded_bytes()))),
+        None => Ok(from_env(VARIABLE)),
         Some(path) => read(path).map(Some),
     }
+}
+
+pub fn from_env(variable: &str) -> Option<Vec<u8>> {
+    std::env::var_os(variable).map(|password| normalized(password.as_encoded_bytes()))
 }
 
 /// Reads a password from a file, or from stdin for `-`.

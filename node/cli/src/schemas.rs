@@ -1,6 +1,6 @@
 //! `rookery schema …`
 
-mod compile;
+pub(super) mod compile;
 
 use api::schemas::{SchemaDetails, SchemaInfo, SchemaList, SchemaRequest};
 use base64::Engine as _;

@@ -128,8 +128,13 @@ async fn confirm(api: &Api, name: &str, action: &str, yes: bool) -> Result<(), F
     out::confirm(&format!("{action} the stream {name}, discarding its messages ({messages})?"), yes)
 }
 
-/// `None`: the new retention keeps all that the old one does of the stored messages.
 fn retention_question(old: &StreamInfo, new: &StreamRequest) -> Option<String> {
+    let loss = retention_loss(old, new)?;
+    Some(format!("Lower the retention of the stream {}, discarding {loss}?", old.name))
+}
+
+/// Describes the stored messages that only the old retention keeps, if there are any.
+pub(super) fn retention_loss(old: &StreamInfo, new: &StreamRequest) -> Option<String> {
     let lowered = |new: Option<u64>, old: Option<u64>| new.filter(|new| old.is_none_or(|old| *new < old));
     // The age may not be known yet.
     let is_too_old = |max: &u64| old.messages > 0 && old.oldest_age_ms.is_none_or(|age| age >= *max);
@@ -140,14 +145,8 @@ fn retention_question(old: &StreamInfo, new: &StreamRequest) -> Option<String> {
     let by_topic = lowered(new.max_per_topic, old.max_per_topic).filter(|max| old.messages > *max);
     let by_topic = by_topic.map(|max| format!("beyond the newest {max} of their topic"));
     let losses: Vec<String> = by_age.into_iter().chain(by_size).chain(by_topic).collect();
-    (!losses.is_empty()).then(|| {
-        format!(
-            "Lower the retention of the stream {}, discarding those of its messages ({}) that are {}?",
-            old.name,
-            old.messages,
-            losses.join(" or ")
-        )
-    })
+    (!losses.is_empty())
+        .then(|| format!("those of its messages ({}) that are {}", old.messages, losses.join(" or ")))
 }
 
 /// Prints each page as it arrives: a stream may be larger than memory.

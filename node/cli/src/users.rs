@@ -13,15 +13,16 @@ use api::presence::UserPresence;
 use api::settings::{UserInfo, UserPage, UserRequest};
 use auth::UserTable;
 use auth::scram::{SALT_BYTES, Verifier};
-use import::mosquitto;
+use import::{Credential, mosquitto};
 use schemars::JsonSchema;
 use serde::Serialize;
 use util::env;
 
 pub(super) use self::credentials::CredentialLine;
-use self::first_user::FirstUser;
+pub(super) use self::first_user::FirstUser;
 use super::args::{Format, UsersCommand};
 use super::client::{Api, escape};
+use super::definitions::Request;
 use super::exit::{Exit, Failure};
 use super::{input, out, password, rules, tenants};
 
@@ -118,12 +119,14 @@ async fn import_file(api: &Api, file: &Path) -> Result<usize, Failure> {
         first.warn(&[]);
     }
     for (done, (name, hash)) in read.found.iter().enumerate() {
-        let user = UserRequest { password_hash: Some(hash.expose().to_owned()), ..UserRequest::default() };
-        api.put::<()>(&path(name), &user).await.map_err(|mut failure| {
-            let (file, cause) = (file.display(), &failure.message);
-            failure.message = format!("{file}: user {name:?}: {cause} ({done} of {total} users imported)");
-            failure
-        })?;
+        Request::set_user(name, &Credential::Hash(hash.clone())).execute(api).await.map_err(
+            |mut failure| {
+                let (file, cause) = (file.display(), &failure.message);
+                failure.message =
+                    format!("{file}: user {name:?}: {cause} ({done} of {total} users imported)");
+                failure
+            },
+        )?;
     }
     out::say(&format!("{total} users can log in"));
     Ok(total)
@@ -138,8 +141,11 @@ fn usage(what: impl Into<String>) -> Failure {
 }
 
 pub(super) fn text_password(file: &Path) -> Result<String, Failure> {
-    let password =
-        String::from_utf8(password::read(file)?).map_err(|_| usage("the password is not UTF-8 text"))?;
+    password_as_text(password::read(file)?)
+}
+
+pub(super) fn password_as_text(bytes: Vec<u8>) -> Result<String, Failure> {
+    let password = String::from_utf8(bytes).map_err(|_| usage("the password is not UTF-8 text"))?;
     if password.is_empty() { Err(usage("the password is empty")) } else { Ok(password) }
 }
 

@@ -169,6 +169,8 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("schema show", document::<SchemaDetails>()),
     ("schema add", document::<SchemaDetails>()),
     ("schema rm", document::<out::Removed<String>>()),
+    ("export", Prints::File(super::definitions::FILE_KIND)),
+    ("apply", document::<super::definitions::Plan>()),
     ("import", document::<super::import::Report>()),
     ("backup", document::<backup::Saved>()),
     ("backup check", document::<backup::Checked>()),

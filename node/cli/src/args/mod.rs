@@ -10,6 +10,7 @@ mod certificates;
 mod chart;
 mod clients;
 mod cluster;
+mod definitions;
 mod delayed;
 mod events;
 mod failover;
@@ -47,6 +48,7 @@ pub use clients::{
     TopicsCommand,
 };
 pub use cluster::{ClusterCommand, RebalanceArgs};
+pub use definitions::ApplyArgs;
 pub use delayed::DelayedCommand;
 pub use events::EventFilterArgs;
 pub use failover::{FailoverCommand, FailoverTestArgs};
@@ -62,7 +64,7 @@ pub use streams::StreamCommand;
 pub use tenants::{QuotaArgs, TenantsCommand};
 pub use tls::TlsArgs;
 pub use trace::TraceCommand;
-pub use value::{API_PORT, Limit, host};
+pub use value::{API_PORT, Limit, age_limit, count_limit, host, size_limit};
 
 use super::exit::Exit;
 use value::duration;
@@ -158,6 +160,11 @@ pub enum Command {
     /// Manage the Protobuf schemas that flows decode payloads with.
     #[command(subcommand)]
     Schema(SchemaCommand),
+    /// Print the cluster's tenants, quotas, schemas, streams, queues, flows, groups, users and rules, without secrets.
+    #[command(after_long_help = "Example:\n  rookery export > cluster.toml")]
+    Export(ApiArgs),
+    /// Make the cluster match a definitions file, such as the output of `rookery export`.
+    Apply(ApplyArgs),
     /// Import users, ACLs, bridges and settings from mosquitto or EMQX. Defaults to a dry run.
     #[command(after_long_help = "Examples:\n  rookery import /etc/mosquitto/mosquitto.conf\n  \
         rookery import users.csv acl.conf --password-hash sha256:suffix --apply")]

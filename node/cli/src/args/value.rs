@@ -45,19 +45,19 @@ fn limit(text: &str, expected: &str, parse: impl FnOnce() -> Option<u64>) -> Res
         .ok_or_else(|| format!("expected {expected}, or none, not {text:?}"))
 }
 
-pub(super) fn count_limit(text: &str) -> Result<Limit, String> {
+pub fn count_limit(text: &str) -> Result<Limit, String> {
     limit(text, "a number", || text.parse().ok())
 }
 
 /// In milliseconds. The unit is required: a `7` that was meant as days would discard a stream within seconds.
-pub(super) fn age_limit(text: &str) -> Result<Limit, String> {
+pub fn age_limit(text: &str) -> Result<Limit, String> {
     limit(text, "a duration with a unit, such as 15m, 12h or 7d", || {
         duration(text).ok().filter(|_| !is_number(text))?.as_millis().try_into().ok()
     })
 }
 
 /// In bytes. Parses `4096`, `4096B`, `64KiB`, `10GiB` and the decimal `10GB`.
-pub(super) fn size_limit(text: &str) -> Result<Limit, String> {
+pub fn size_limit(text: &str) -> Result<Limit, String> {
     const DECIMAL: [(&str, u64); 6] = [
         ("", 1),
         ("B", 1),

@@ -1,0 +1,143 @@
+//! An ordered list of changes: how it is printed and executed.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::model::Section;
+use super::request::Request;
+use super::risk::Risk;
+use crate::client::Api;
+use crate::exit::{Exit, Failure};
+use crate::out;
+use crate::sinks::explain_unknown_option;
+
+/// The changes that make the cluster match a definitions file.
+#[derive(Serialize, JsonSchema)]
+pub struct Plan {
+    /// In the order of execution.
+    changes: Vec<Step>,
+    /// How many of them were applied.
+    applied: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Action {
+    Create,
+    Update,
+    Remove,
+}
+
+/// A change to one entry.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Step {
+    pub action: Action,
+    pub section: Section,
+    /// Empty for the section `acl`.
+    pub name: String,
+    /// Human-readable differences.
+    pub details: Vec<String>,
+    /// The messages that the change discards; `null`: none.
+    pub discards: Option<String>,
+    #[serde(skip)]
+    pub risk: Option<Risk>,
+    #[serde(skip)]
+    pub requests: Vec<Request>,
+}
+
+impl Step {
+    pub fn new(action: Action, section: Section, name: &str) -> Self {
+        let name = name.to_owned();
+        Self { action, section, name, details: Vec::new(), discards: None, risk: None, requests: Vec::new() }
+    }
+
+    async fn loss(&self, api: &Api) -> Result<Option<String>, Failure> {
+        match &self.risk {
+            Some(risk) => risk.assess(api, &self.name).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn execute(&self, api: &Api, may_discard: bool) -> Result<(), Failure> {
+        // Messages may have arrived while the earlier steps ran.
+        if !may_discard && let Some(loss) = self.loss(api).await? {
+            return Err(Failure::new(
+                Exit::Unsafe,
+                format!("it now discards {loss}, which requires --discard-messages"),
+            ));
+        }
+        for request in &self.requests {
+            request.execute(api).await.map_err(explain_unknown_option)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = match self.action {
+            Action::Create => "create",
+            Action::Update => "update",
+            Action::Remove => "remove",
+        };
+        write!(f, "{verb} {}", self.section.label(&self.name))
+    }
+}
+
+impl Plan {
+    /// Takes steps in dependency order. Removals move to the end, dependents first, so that a replacement exists before
+    /// its predecessor goes.
+    pub(super) async fn new(api: &Api, steps: Vec<Step>) -> Result<Self, Failure> {
+        let (removals, mut changes): (Vec<_>, Vec<_>) =
+            steps.into_iter().partition(|step| step.action == Action::Remove);
+        changes.extend(removals.into_iter().rev());
+        for step in &mut changes {
+            step.discards = step.loss(api).await?;
+        }
+        Ok(Self { changes, applied: 0 })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    pub(super) async fn execute(&mut self, api: &Api, may_discard: bool) -> Result<(), Failure> {
+        if !may_discard && self.changes.iter().any(|step| step.discards.is_some()) {
+            let message =
+                "the plan discards messages, so nothing was changed; pass --discard-messages to allow it";
+            return Err(Failure::new(Exit::Unsafe, message));
+        }
+        for step in &self.changes {
+            if let Err(failure) = step.execute(api, may_discard).await {
+                let progress = format!("{} of {} changes were applied", self.applied, self.changes.len());
+                let message =
+                    format!("cannot {step}: {failure}\n{progress}; apply the file again to continue");
+                return Err(Failure { message, ..failure });
+            }
+            self.applied += 1;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_empty() {
+            return writeln!(f, "no changes");
+        }
+        for step in &self.changes {
+            writeln!(f, "{step}")?;
+            for detail in &step.details {
+                writeln!(f, "    {}", out::escaped(detail))?;
+            }
+            if let Some(loss) = &step.discards {
+                writeln!(f, "    DISCARDS {}", out::escaped(loss))?;
+            }
+        }
+        let [create, update, remove] = [Action::Create, Action::Update, Action::Remove]
+            .map(|action| self.changes.iter().filter(|step| step.action == action).count());
+        writeln!(f, "plan: {create} to create, {update} to update, {remove} to remove")
+    }
+}
