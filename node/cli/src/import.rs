@@ -6,16 +6,15 @@ use std::io::{ErrorKind, Write as _};
 use std::path::Path;
 
 use api::flows::FlowDetails;
-use api::settings::{RuleList, RulesRequest, UserRequest};
+use api::settings::RuleList;
 use flows::Definition;
-use import::{Changes, ClusterState, Credential, Note, NoteKind, Options, Overrides, Plan};
+use import::{Changes, ClusterState, Note, NoteKind, Options, Overrides, Plan};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde::de::IgnoredAny;
-use serde_json::json;
 
 use super::args::{ExistingUsers, Format, ImportArgs, NoMatch, PathOrigin};
 use super::client::Api;
+use super::definitions::Request;
 use super::exit::{Exit, Failure};
 use super::{out, rules, users};
 
@@ -212,27 +211,14 @@ async fn apply(
     flows: &[FlowReport],
     existing: &Existing,
 ) -> Result<(), Failure> {
-    for name in plan.tenants.difference(&existing.tenants) {
-        api.post::<IgnoredAny>(TENANTS_PATH, &json!({ "name": name })).await?;
-    }
-    let revision = existing.rules_revision;
-    if let Some(rules) = changes.rules.clone() {
-        api.put::<RuleList>(rules::PATH, &RulesRequest { rules, revision: Some(revision) }).await?;
-    }
-    for name in changes.replaced_users.iter().chain(&changes.added_users) {
-        let mut request = UserRequest::default();
-        match &plan.users[name].credential {
-            Credential::Hash(hash) => request.password_hash = Some(hash.expose().to_owned()),
-            Credential::Password(password) => request.password = Some(password.clone()),
-        }
-        api.put::<()>(&users::path(name), &request).await?;
-    }
-    for FlowReport { name, definition, .. } in flows.iter().filter(|flow| !flow.exists) {
-        let created: FlowDetails =
-            api.put(&format!("{}?revision=0", super::flows::path(name)), definition).await?;
-        for warning in &created.warnings {
-            out::say(&format!("warning: flow {name}: {}", out::escaped(warning)));
-        }
+    let tenants = plan.tenants.difference(&existing.tenants).map(|name| Request::create_tenant(name));
+    let rules = changes.rules.iter().map(|rules| Request::set_rules(rules, Some(existing.rules_revision)));
+    let users = changes.replaced_users.iter().chain(&changes.added_users);
+    let users = users.map(|name| Request::set_user(name, &plan.users[name].credential));
+    let flows = flows.iter().filter(|flow| !flow.exists);
+    let flows = flows.map(|flow| Request::set_flow(&flow.name, &flow.definition, 0));
+    for request in tenants.chain(rules).chain(users).chain(flows) {
+        request.execute(api).await?;
     }
     Ok(())
 }

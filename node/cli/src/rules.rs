@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use api::settings::{CheckRequest, Checked, RuleList, RulesRequest};
+use api::settings::{CheckRequest, Checked, RuleList};
 use auth::Rule;
 use import::mosquitto;
 use mqtt::Tenant;
@@ -12,6 +12,7 @@ use util::text;
 
 use super::args::{AclCommand, Format, RulesCommand};
 use super::client::Api;
+use super::definitions::Request;
 use super::exit::{Exit, Failure};
 use super::{input, out};
 
@@ -183,7 +184,7 @@ pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failur
             warn_if_overridable(&rules, rule);
             rules.push(rule.clone());
         }
-        api.put::<RuleList>(PATH, &RulesRequest { rules, revision: Some(revision) }).await?;
+        Request::set_rules(&rules, Some(revision)).execute(&api).await?;
     }
     for rule in new {
         out::say(&format!("added ACL rule: {}", out::printable(&rule)));
@@ -206,7 +207,7 @@ fn no_such_rule(number: usize, count: usize) -> Failure {
 }
 
 async fn set(api: &Api, rules: Vec<String>, revision: Option<u64>, format: Format) -> Result<(), Failure> {
-    let list: RuleList = api.put(PATH, &RulesRequest { rules, revision }).await?;
+    let list: RuleList = Request::set_rules(&rules, revision).send(api).await?;
     out::show(format, &list, table)
 }
 
