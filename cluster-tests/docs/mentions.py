@@ -8,7 +8,8 @@ from pathlib import Path
 
 MENTION = re.compile(r"`rookery\s([^`]*)`")
 BLOCK = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
-CONFIGURATION = re.compile(r"^```toml.*?\n(.*?)^```", re.MULTILINE | re.DOTALL)
+# A block named definitions.toml is input for `rookery apply`, not a node's configuration.
+CONFIGURATION = re.compile(r"^```toml(?! definitions\.toml).*?\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 
 def problems(pages: list[Path], binary: str) -> list[tuple[Path, int, str]]:
