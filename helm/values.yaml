@@ -28,8 +28,9 @@ commonLabels: {}
 config: ""
 
 configCheck:
-  # Before a rollout, a job checks `config` and `auth.rules` with the new image. If they are invalid, the upgrade fails
-  # and no pod is touched. Disable it for an upgrade that creates a Secret which extraEnv needs for a valid config.
+  # Before a rollout, a job checks `config`, `auth.rules` and `definitions.file` with the new image. If they are invalid,
+  # the upgrade fails and no pod is touched. Disable it for an upgrade that creates a Secret which extraEnv needs
+  # for a valid config.
   enabled: true
 
 auth:
@@ -56,6 +57,19 @@ streams: {}
 # prefetch, maxMessages, maxBytes, orderBy, explicitAck and dedupWindow. They are applied like streams. Removing an entry
 # does not delete the queue.
 queues: {}
+
+definitions:
+  # The text of a file for `rookery apply`, as in --set-file definitions.file=cluster.toml. Every install, upgrade and
+  # rollback applies it. It cannot be combined with `streams` or `queues`.
+  file: ""
+  # An existing Secret with the passwords that the file refers to, mounted at /run/secrets/definitions.
+  secret: ""
+  # Remove what the file does not list, for the sections that it has.
+  prune: false
+  # Allow changes that discard stored messages. Otherwise they fail the upgrade.
+  discardMessages: false
+  # Also set the passwords of users that already have one.
+  updatePasswords: false
 
 # An existing Secret with the keys join-secret (at least 32 characters, with which pods join the cluster), api-token (with
 # which the chart's jobs administer it) and password (the first user's). Empty: the chart creates and keeps one.

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -28,7 +29,7 @@ VERSIONS = ["1.27", "1.33", "1.37"]
 ADDED_LATER = [
     "commonLabels", "recover", "backup", "test", "extraObjects", "configCheck", "dashboard", "image.registry",
     "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds", "streams", "queues",
-    "rebalance",
+    "rebalance", "definitions",
 ]
 # Rules of checkov that do not apply to an object, by its name without the hash.
 EXEMPT = {
@@ -73,12 +74,14 @@ REFUSED: list[tuple[dict, str]] = [
     ({"queues": {"a": {"filters": ["a"], "explicitAck": "false"}}}, "explicitAck"),
     ({"queues": {"a": {"filters": ["a"], "dedupWindow": 120}}}, "dedupWindow"),
     ({"streams": {"a": {"filters": ["a"], "maxPerTopic": 0}}}, "maxPerTopic"),
+    ({"streams": {"a": {"filters": ["a"]}}, "definitions": {"file": "[users]"}}, "cannot be combined"),
 ]
 POD = "StatefulSet rookery spec template spec"
 TEST = "Pod rookery-test spec"
 BACKUP = "CronJob rookery-backup-night spec jobTemplate spec template spec"
 JOB = "Job rookery-first-user spec template"
 STREAMS = "Job rookery-streams spec template spec containers rookery args"
+DEFINITIONS = "ConfigMap rookery data definitions.toml"
 REBALANCE = "Job rookery-rebalance spec template spec containers rookery args"
 RECOVER = "Job rookery-2-recover spec template spec"
 DRY_RUN = "Job rookery-0-dry-run spec template spec"
@@ -96,7 +99,7 @@ ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
 ANNOTATED = {"ingress": {"enabled": True, "host": "a.example.org", "annotations": {"a": "b"}}}
 # What values lead to: the path of a part of an object, and its value. None: it does not exist. A path continues into
-# strings that contain JSON, such as the commands of a job.
+# strings that contain JSON or TOML, such as the commands of a job.
 MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"service": {"type": "LoadBalancer"}}, "Service rookery spec externalTrafficPolicy", "Local"),
     ({"service": {"ports": {"mqtt": 2883}}}, "Service rookery spec ports mqtt port", 2883),
@@ -125,14 +128,16 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"extraObjects": [SECRET]}, "Secret rookery-more stringData a", "b"),
     ({"auth": {"rules": ["deny any x"]}}, "ConfigMap rookery data auth.json rules", RULES),
     (CHAT, f"{STREAMS} 3", "--retry-for=480s"),
-    (CHAT, f"{STREAMS} 4 3", "--max-bytes=10000000000"),
-    (CHAT, f"{STREAMS} 4 -4", "--"),
-    (CHAT, f"{STREAMS} 4 -1", "$$/$(A) `b`"),
-    ("production", f"{STREAMS} 4 3", "--ack-timeout=2m"),
-    ("production", f"{STREAMS} 4 7", "--max-messages=1000000"),
-    ({"queues": {"a": ORDERED | {"explicitAck": True}}}, f"{STREAMS} 4 3", "--explicit-ack"),
-    ({"queues": {"a": ORDERED | {"explicitAck": False}}}, f"{STREAMS} 4 3", "--order-by=level:2"),
-    ({"streams": {"a": {"filters": ["a"], "maxPerTopic": 1}}}, f"{STREAMS} 4 3", "--max-per-topic=1"),
+    (CHAT | {"definitions": {"prune": True}}, f"{STREAMS} 4 5", "--discard-messages"),
+    (CHAT, f"{DEFINITIONS} streams chat", {"filters": ["--help", "$$/$(A) `b`"], "max_bytes": 10**10}),
+    ("production", f"{DEFINITIONS} queues jobs ack_timeout", "2m"),
+    ("production", f"{DEFINITIONS} queues jobs max_messages", 1000000),
+    ({"queues": {"a": ORDERED | {"explicitAck": True}}}, f"{DEFINITIONS} queues a explicit_ack", True),
+    ({"queues": {"a": ORDERED | {"explicitAck": False}}}, f"{DEFINITIONS} queues a order_by", "level:2"),
+    ({"streams": {"a.b": {"filters": ["a"], "maxPerTopic": 1}}}, f"{DEFINITIONS} streams a.b max_per_topic", 1),
+    ("definitions", f"{DEFINITIONS} streams chat filters", ["chat/#"]),
+    ("definitions", f"{STREAMS} 4 -1", "--prune"),
+    ("definitions", "Job rookery-streams spec template spec volumes definitions secret secretName", "mqtt-users"),
     ({}, REBALANCE, "one of 0 objects"),
     ({"rebalance": {"enabled": True}, "recover": "rookery-2"}, REBALANCE, "one of 0 objects"),
     ("production", "Job rookery-rebalance metadata annotations helm.sh/hook", "post-upgrade"),
@@ -235,6 +240,9 @@ def select(objects: list[dict], way: str) -> object:
             part = {str(index): part[index] for index in range(-len(part), len(part))} | by_name
         if (part := part.get(step)) is None:
             break
+        if step.endswith(".toml"):
+            # A float would otherwise compare equal to the expected integer.
+            part = tomllib.loads(part, parse_float=str)
     return part
 
 

@@ -7,6 +7,9 @@ metadata:
 data:
   rookery.toml: {{ .Values.config | quote }}
   auth.json: {{ include "rookery.auth" . | quote }}
+  {{- with include "rookery.definitions" . }}
+  definitions.toml: {{ quote . }}
+  {{- end }}
 ---
 {{- /* As an ordinary object, Helm would delete the previous one while pods still use it. */}}
 {{ include "rookery.hookConfigMap" (dict "root" . "name" (include "rookery.pinnedConfig" .)

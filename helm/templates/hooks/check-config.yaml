@@ -1,6 +1,6 @@
 {{- /*
-Checks the configuration and the rules with the new image, before anything changes. Secrets and extra volumes are not
-mounted, since the same upgrade may be about to create them.
+Checks the configuration, the rules and definitions.file with the new image, before anything changes. Secrets and extra
+volumes are not mounted, since the same upgrade may be about to create them.
 */}}
 {{- $enabled := dig "enabled" true (.Values.configCheck | default dict) }}
 {{- $hook := "pre-install,pre-upgrade" }}
@@ -19,6 +19,13 @@ mounted, since the same upgrade may be about to create them.
 {{- $name := printf "%s-check-config" (include "rookery.name" .) }}
 {{- $data := dict "rookery.toml" .Values.config "auth.json" (include "rookery.auth" .) }}
 {{- $check := list "chart" "check" "--config=/etc/rookery/rookery.toml" "--auth=/etc/rookery/auth.json" }}
+{{- with (.Values.definitions | default dict).file }}
+{{- $_ := set $data "definitions.toml" . }}
+{{- $check = append $check "--definitions=/etc/rookery/definitions.toml" }}
+{{- if $.Values.definitions.prune }}
+{{- $check = append $check "--prune" }}
+{{- end }}
+{{- end }}
 {{- range include "rookery.nodeMounts" . | fromYamlArray }}
 {{- if ne .name "config" }}
 {{- $check = append $check (printf "--unmounted=%s" .mountPath) }}

@@ -35,6 +35,12 @@ pub enum ChartCommand {
         /// The users and rules of the release.
         #[arg(long, value_name = "FILE")]
         auth: PathBuf,
+        /// The definitions file of the release.
+        #[arg(long, value_name = "FILE")]
+        definitions: Option<PathBuf>,
+        /// The definitions are applied with --prune.
+        #[arg(long, requires = "definitions")]
+        prune: bool,
     },
     /// Apply the users and rules of a revision.
     ApplyAuth {

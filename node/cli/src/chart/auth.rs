@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 
 use crate::client::Api;
+use crate::definitions::{Definitions, Source};
 use crate::exit::{Exit, Failure};
 use crate::{input, out, rules, users};
 
@@ -48,6 +49,32 @@ impl Revision {
         if invalid.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Usage, invalid.join("\n"))) }
     }
 
+    /// Why the jobs for `auth` and for `definitions` would undo each other's changes, if they would.
+    fn conflict(&self, definitions: &Definitions, prune: bool) -> Option<String> {
+        if let Some(acl) = &definitions.acl {
+            if self.replace_rules {
+                return Some("[acl] would replace auth.rules: move those rules into it".to_owned());
+            }
+            if let Some(rule) = normalized(self.first_user_rule.as_slice()).pop()
+                && !acl.rules.contains(&rule)
+            {
+                return Some(format!(
+                    "[acl] lacks the first user's rule: add {rule:?}, or set auth.user to \"\""
+                ));
+            }
+        }
+        let users = definitions.users.as_ref()?;
+        self.passwords.keys().find_map(|name| match users.get(name) {
+            None if prune => {
+                Some(format!("pruning would remove a user that auth defines: add [users.{name:?}]"))
+            }
+            Some(user) if user.has_password() => {
+                Some(format!("auth already sets the password of {name:?}: remove it from [users.{name:?}]"))
+            }
+            _ => None,
+        })
+    }
+
     /// The rules that the cluster should have, given its `current` ones.
     fn wanted_rules(&self, current: &[String], reverted: Option<&Self>) -> Vec<String> {
         let own = normalized(&self.rules);
@@ -75,6 +102,14 @@ fn normalized(lines: &[String]) -> Vec<String> {
 
 pub(super) fn check(file: &Path) -> Result<(), Failure> {
     Revision::read(file)?.check()
+}
+
+pub(super) fn check_definitions(file: &Path, definitions: &Path, prune: bool) -> Result<(), Failure> {
+    let definitions = Source::read(definitions)?.parse(None)?;
+    match Revision::read(file)?.conflict(&definitions, prune) {
+        Some(conflict) => Err(Failure::new(Exit::Usage, format!("definitions.file: {conflict}"))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn apply(api: &Api, file: &Path, revert: Option<&Path>) -> Result<(), Failure> {
@@ -174,6 +209,26 @@ mod tests {
         let target = Revision { first_user_rule: None, ..revision(&[FIRST, NEWS], false) };
         let later = revision(&[FIRST, NEWS, ADMIN], false);
         assert_eq!(target.wanted_rules(&strings(&[DENY, NEWS, ADMIN]), Some(&later)), [DENY, NEWS]);
+    }
+
+    #[test]
+    fn definitions_must_not_undo_the_auth_values() {
+        let acl = format!("acl.rules = [{FIRST:?}]");
+        for (text, replace_rules, prune, conflicts) in [
+            ("[streams]", true, true, false),
+            (&acl, false, false, false),
+            (&acl, true, false, true),
+            ("acl.rules = []", false, false, true),
+            ("[users.ann]", false, false, false),
+            ("[users.ann]", false, true, true),
+            ("[users.rookery]", false, true, false),
+            ("users.rookery.password_env = 'A'", false, false, true),
+        ] {
+            let passwords = [("rookery".to_owned(), PathBuf::new())].into();
+            let revision = Revision { passwords, ..revision(&[FIRST], replace_rules) };
+            let definitions = toml::from_str(text).expect("valid");
+            assert_eq!(revision.conflict(&definitions, prune).is_some(), conflicts, "{text}");
+        }
     }
 
     #[test]

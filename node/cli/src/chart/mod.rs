@@ -32,7 +32,12 @@ pub fn run(command: ChartCommand) -> Result<(), Failure> {
             }
         }
         ChartCommand::AwaitRollout { name, timeout, delay } => block_on(rollout::wait(&name, timeout, delay)),
-        ChartCommand::Check { sources, unmounted, auth } => check(&sources.into(), &unmounted, &auth),
+        ChartCommand::Check { sources, unmounted, auth, definitions, prune } => {
+            if let Some(definitions) = definitions {
+                auth::check_definitions(&auth, &definitions, prune)?;
+            }
+            check(&sources.into(), &unmounted, &auth)
+        }
         ChartCommand::ApplyAuth { api, file, revert } => {
             block_on(auth::apply(&Api::new(api.api), &file, revert.as_deref()))
         }
