@@ -25,7 +25,7 @@ import quotes
 HERE = Path(__file__).parent
 CHECKOUT = HERE.parents[1]
 # These run a second time, unchanged, within a tenant.
-TENANT_PAGES = [CHECKOUT / f"docs/how-to/{name}.md" for name in ("messages", "messaging", "streams-and-queues", "flows")]
+TENANT_PAGES = [CHECKOUT / f"docs/how-to/{name}.md" for name in ("messages", "messaging", "streams", "work-queues", "flows")]
 
 
 playing: set[subprocess.Popen[str]] = set()

@@ -164,7 +164,7 @@ const KINDS: &[Kind] = &[
         "queue_dead_letters",
         Warning,
         "A work queue has dead letters.",
-        "how-to/streams-and-queues.md#dead-letters",
+        "how-to/work-queues.md#dead-letters",
     ),
     shared("flow_dead_letters", Warning, "A flow has dead letters.", "how-to/flows.md#dead-letters"),
     shared(
