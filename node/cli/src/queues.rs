@@ -248,6 +248,7 @@ fn job_table(jobs: &[JobInfo]) -> String {
 }
 
 fn describe_job(Job { info, publisher, properties, .. }: &Job, payload: &[u8]) -> String {
+    let worker = info.worker.as_ref();
     let expires = match info.expires_in_ms {
         None => "never".to_owned(),
         Some(0) => "expired".to_owned(),
@@ -256,6 +257,11 @@ fn describe_job(Job { info, publisher, properties, .. }: &Job, payload: &[u8]) -
     let rows = vec![
         ("job id", info.job_id.to_string()),
         ("state", info.state.clone()),
+        (
+            "worker",
+            worker.map(|worker| format!("{} on {}", worker.client_id, worker.node)).unwrap_or_default(),
+        ),
+        ("deadline in", units::age(worker.map(|worker| worker.deadline_in_ms))),
         ("topic", info.topic.clone()),
         ("key", info.key.clone().unwrap_or_default()),
         ("publisher", publisher.clone()),
@@ -344,7 +350,7 @@ mod tests {
         job.info.last_failure =
             Some(AttemptFailure { reason: "failed".to_owned(), reason_code: None, detail });
         job.info.key = Some("k\n".to_owned());
-        assert_eq!(describe_job(&job, b"x\ny").lines().count(), 12);
+        assert_eq!(describe_job(&job, b"x\ny").lines().count(), 14);
         assert!(job_table(&[job.info]).ends_with("k\\n  -      failed: \\u{1b}[2J\\n\n"));
     }
 }
