@@ -7,20 +7,29 @@ const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
 const captures = (text, pattern) => [...text.matchAll(pattern)].map((match) => match.at(-1));
 
 test('the translated causes are those that nodes send', () => {
-  const rust = ['auth', 'auth-backends', 'broker', 'session', 'state']
+  const rust = ['auth', 'auth-backends', 'broker', 'net', 'session', 'state']
     .map((crate) => `../../${crate}/src/`)
     .flatMap((root) =>
       readdirSync(new URL(root, import.meta.url), { recursive: true }).map((file) => root + file),
     )
     .filter((file) => file.endsWith('.rs') && !file.includes('test'))
     .map((file) => read(file).split('mod tests {')[0])
-    .join('\n');
-  const translated = captures(read('../src/lib/i18n/zh/events.ts'), /^ {2}(['"]?)(\w.*)\1:\s+'/gm);
+    .join('\n')
+    // Line continuations in string literals.
+    .replace(/\\\n\s*/g, '');
+  const translated = captures(
+    read('../src/lib/i18n/zh/causes.ts').split('\n};')[0],
+    /^ {2}(['"]?)(\w.*)\1:\s+'/gm,
+  );
   const sent = [
     ...captures(rust, /(?:Failure::new\(\s*[\w:]+,|: Failure =\s*\w+\()\s*"([^"]+)"/g),
-    ...[/fn drop_reason\(.*?\n}/s, /impl DropReason.*?fn description(.*?)\n {4}}/s].flatMap((body) =>
-      captures(body.exec(rust).at(-1), /"([^"]+)"/g),
-    ),
+    ...captures(rust, /(?:report_rejection\([^;]*?|reason: )&"([^"]+)"/g),
+    ...[
+      /fn drop_reason\(.*?\n}/s,
+      /fn describe\(cause: &RefusalCause.*?\n}/s,
+      /fn describe\(error: &rustls.*?\n}/s,
+      /impl DropReason.*?fn description(.*?)\n {4}}/s,
+    ].flatMap((body) => captures(body.exec(rust).at(-1), /"([^"]+)"/g)),
   ];
   assert.ok(sent.includes('token has expired') && sent.includes('the session expired'));
   assert.deepEqual(

@@ -149,6 +149,8 @@ export const routes = {
     }
     return [
       event(3, 'dropped', '204 messages were dropped: the queue or the disk budget was full'),
+      { ...event(9, 'denied', 'subscribe fleet/#: no rule allows it'), count: 12 },
+      event(12, 'rejected', 'publish a: tenant quota exceeded: backlog_bytes'),
       event(340, 'connected', 'MQTT 5.0 from 10.0.0.9:50122 over ws; session resumed'),
       event(90_000, 'disconnected', 'the connection was lost: Keep Alive timeout'),
     ];

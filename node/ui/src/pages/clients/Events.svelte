@@ -1,10 +1,10 @@
 <script lang="ts">
   import { api, path } from '../../lib/api';
-  import { time } from '../../lib/format';
+  import { number, time } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
   import { Badge, Empty, Loaded, Panel } from '../../lib/ui';
-  import { inChinese } from './eventText';
+  import Reason from '../events/Reason.svelte';
   import type { ClientEvent } from './types';
 
   let { id }: { id: string } = $props();
@@ -14,6 +14,8 @@
     connected: 'good',
     taken_over: 'warn',
     refused: 'bad',
+    denied: 'bad',
+    rejected: 'bad',
     dropped: 'bad',
   };
   const names = $derived(t.events as Record<string, string>);
@@ -24,12 +26,14 @@
     {#snippet children(events)}
       <ul>
         {#each events as event, at (at)}
-          {@const translated = language.code === 'zh' ? inChinese(event.text) : undefined}
           <li>
             <time datetime={new Date(event.at_ms).toISOString()}>{time(event.at_ms)}</time>
             <span><Badge tone={tones[event.event]}>{names[event.event] ?? event.event}</Badge></span>
             <span class="soft">{event.node}</span>
-            <span class="text" lang={translated ? undefined : 'en'}>{translated ?? event.text}</span>
+            <span class="text">
+              <Reason text={event.text} />
+              {#if (event.count ?? 1) > 1}<Badge>×{number(event.count)}</Badge>{/if}
+            </span>
           </li>
         {/each}
       </ul>

@@ -69,6 +69,8 @@ export interface ClientEvent {
   node: string;
   event: string;
   text: string;
+  /** Repetitions of a refusal. */
+  count?: number;
 }
 
 export interface Trace {

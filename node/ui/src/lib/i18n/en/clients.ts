@@ -127,6 +127,8 @@ export default {
     connected: 'connected',
     disconnected: 'disconnected',
     taken_over: 'taken over',
+    denied: 'denied',
+    rejected: 'rejected',
     refused: 'refused',
     dropped: 'dropped',
   },

@@ -111,6 +111,8 @@ const texts: typeof en = {
     connected: '已连接',
     disconnected: '已断开',
     taken_over: '被接管',
+    denied: '无权限',
+    rejected: '请求被拒',
     refused: '被拒绝',
     dropped: '消息丢弃',
   },

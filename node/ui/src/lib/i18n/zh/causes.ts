@@ -1,4 +1,4 @@
-/** Causes in client events, by the English text that nodes send. `events.test.js` keeps the two in sync. */
+/** Causes in events, by the English text that nodes send. `events.test.js` keeps the two in sync. */
 export const causes = {
   'session resumed': '会话已恢复',
   'new session': '新建会话',
@@ -80,6 +80,53 @@ export const causes = {
   'token is too long': '令牌过长',
   'token algorithm is not allowed': '不允许使用该令牌算法',
   'token requires an unsupported extension': '令牌要求的扩展不受支持',
+  'no rule allows it': '没有 ACL 规则允许此操作',
+  'will topic denied by the ACL: the client connects without a will':
+    '遗嘱主题被 ACL 拒绝，客户端已连接但不带遗嘱',
+  'the ACL no longer allows a delayed message': 'ACL 不再允许该延迟消息',
+  'the client certificate or its issuer has expired': '客户端证书或其签发者已过期',
+  'the client certificate is not valid yet': '客户端证书尚未生效',
+  'the client certificate is revoked': '客户端证书已被吊销',
+  'the client certificate is not signed by a CA in ca_file': '客户端证书不是由 ca_file 中的 CA 签发的',
+  "crl_file has no revocation list of the client's CA": 'crl_file 中没有该客户端 CA 的吊销列表',
+  'the revocation list has expired': '吊销列表已过期',
+  'the client sent no certificate': '客户端未提供证书',
+  "source address is not in the listener's proxy_trusted": '来源地址不在监听器的 proxy_trusted 中',
+  'source address is not allowed': '不允许该来源地址',
+  'too many dead letters in a flow': '数据流的死信过多',
+  'this node has lost quorum; try another node': '此节点已失去多数派，请尝试其他节点',
+  'the node is low on disk space': '节点磁盘空间不足',
+  "this node's disk is full": '此节点的磁盘已满',
+  'not enough memory for a retained or delayed message': '内存不足，无法保存保留消息或延迟消息',
+  'too much is waiting for the Raft log or the message store': '等待写入 Raft 日志或消息存储的数据过多',
+  'retained messages are at their limit': '保留消息已达上限',
+  'a matching stream or work queue is full': '匹配的消息流或工作队列已满',
+  'a subscriber is out of disk budget': '某个订阅者的磁盘配额已用尽',
+  "a subscriber's queue is full": '某个订阅者的队列已满',
+  "too much is waiting for a subscriber's node": '等待发往订阅者所在节点的数据过多',
+  'the delayed message store is full: see limits.max_delayed_messages and max_delayed_bytes':
+    '延迟消息存储已满，参见 limits.max_delayed_messages 和 max_delayed_bytes',
+  'delayed message quota exceeded: see limits.max_delayed_messages_per_user and max_delayed_bytes_per_user':
+    '超出延迟消息配额，参见 limits.max_delayed_messages_per_user 和 max_delayed_bytes_per_user',
+  'the shared delayed message quota for anonymous clients is exceeded': '超出匿名客户端共用的延迟消息配额',
+  'delayed by the publish_rate quota': '因 publish_rate 配额而被限速',
+  'the filter is invalid or too long': '主题过滤器无效或过长',
+  'too many subscriptions': '订阅过多',
+  'too many filters in one SUBSCRIBE': '单个 SUBSCRIBE 中的过滤器过多',
+  'too many distinct wildcard patterns or share names: unsubscribe from some':
+    '不同的通配符模式或共享名过多，请取消部分订阅',
+};
+
+/** What a client was refused. */
+export const actions: Record<string, string | undefined> = {
+  login: '登录',
+  connect: '连接',
+  connection: '连接',
+  tls: 'TLS 握手',
+  publish: '发布',
+  subscribe: '订阅',
+  presubscribe: '自动订阅',
+  will: '遗嘱',
 };
 
 /** `cause` is passed in already translated. */
@@ -90,8 +137,17 @@ export const sentences: [RegExp, (parts: Record<string, string | undefined>) => 
       `MQTT ${version}，${address ? `来自 ${address}，` : ''}监听器 ${listener}；${cause}`,
   ],
   [
-    /^login(?: from (?<address>\S+))?: (?<cause>.+)$/,
-    ({ address, cause }) => `${address ? `来自 ${address} 的` : ''}登录被拒绝：${cause}`,
+    /^(?<action>login|connect|tls)(?: from (?<address>\S*))?: (?<cause>.+)$/,
+    ({ action = '', address, cause }) =>
+      `${actions[action]}被拒绝：${cause}${address ? `（来自 ${address}）` : ''}`,
+  ],
+  [
+    /^(?<action>connection|publish|subscribe|presubscribe|will)(?<topics> .*?)?: (?<cause>.+)$/s,
+    ({ action = '', topics = '', cause }) => `${actions[action]}${topics}：${cause}`,
+  ],
+  [
+    /^(?<scope>tenant|user) quota exceeded: (?<cause>\w+)$/,
+    ({ scope, cause }) => `超出${scope === 'user' ? '用户' : '租户'}配额：${cause}`,
   ],
   [
     /^(?<count>\d+) messages?(?<own> that it published)? \w+ dropped(?: over (?<seconds>\d+) s)?: (?<cause>.+?)(?: \(last topic: (?<topic>.*)\))?$/s,
