@@ -87,8 +87,16 @@ describe('the overview', () => {
     await close();
   });
 
-  test('shows every memory category of every node', async () => {
+  test('its figures show the last backup, and lead to the expiries and to the memory of every node', async () => {
     const { page, faults, close } = await open(nodes[0].url);
+    const figure = (name) => page.getByRole('link', { name });
+    await figure('Last backup None').waitFor();
+    await (await fetch(`${nodes[1].url}api/v1/backup`)).arrayBuffer();
+    await figure(/^Last backup \d.* ago/).waitFor();
+    await figure('Next expiry 29 days').click();
+    await page.getByRole('row', { name: 'Client CA listeners.tls.devices.ca_file n1, n2, n3' }).waitFor();
+    await page.goBack();
+    await figure(/^Disk budget [\d.]+%/).click();
     const rows = page.getByRole('group', { name: 'Memory by category' }).locator('tbody tr');
     await rows.last().locator('td').nth(nodes.length).waitFor();
     const metrics = await (await fetch(`${nodes[0].url}metrics`)).text();

@@ -11,6 +11,7 @@ checkPages('busy cluster', at(''), {
   overview: '/',
   'one node': '/?node=n2',
   cluster: '/cluster',
+  expiries: '/configuration/expiries',
   'no page': '/none',
 });
 checkPages('empty cluster', at('empty'), { overview: '/' });

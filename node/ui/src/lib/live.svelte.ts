@@ -30,6 +30,8 @@ export interface LiveNode {
     limit_bytes: number | null;
   } | null;
   disk_free_bytes: number | null;
+  backlog_bytes?: number | null;
+  backlog_budget_bytes?: number | null;
   log_lag: number | null;
 }
 
@@ -59,11 +61,23 @@ export interface ArchiveStatus {
   verified_at_ms: number | null;
 }
 
+export interface Expiry {
+  expires_at_s: number;
+  alarm_at_s: number;
+  kind: string;
+  /** The configuration key of its file; empty for an API key. */
+  source: string;
+  name: string;
+  nodes: string[];
+}
+
 export interface Snapshot {
   at_ms: number;
   cluster: { sessions: number; retained_messages: number; queued_messages: number };
   nodes: LiveNode[];
   alarms: Alarm[];
+  next_expiry?: Expiry;
+  last_backup_ms?: number;
   archive?: ArchiveStatus;
 }
 

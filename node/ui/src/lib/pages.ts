@@ -9,6 +9,7 @@ const addresses: Record<string, string> = {
   '': 'Overview',
   cluster: 'Cluster',
   configuration: 'Configuration',
+  'configuration/expiries': 'Configuration',
   'configuration/running': 'Configuration',
   clients: 'Clients',
   'clients/:': 'Client',

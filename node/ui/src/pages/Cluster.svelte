@@ -9,6 +9,7 @@
   import AddNode from './cluster/AddNode.svelte';
   import DeedDialog from './cluster/DeedDialog.svelte';
   import MemberRow from './cluster/MemberRow.svelte';
+  import Memory from './cluster/Memory.svelte';
   import type { Cluster, Deed, Member } from './cluster/members';
 
   const t = $derived(language.texts.cluster);
@@ -71,6 +72,7 @@
       </ul>
     {/snippet}
   </Loaded>
+  <Memory nodes={live.now?.nodes ?? []} />
 </Page>
 
 <Dialog bind:open={adding} title={t.addTitle}><AddNode /></Dialog>

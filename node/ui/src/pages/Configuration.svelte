@@ -4,25 +4,28 @@
   import { route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
   import { Empty, Page } from '../lib/ui';
+  import Expiries from './configuration/Expiries.svelte';
   import Listeners from './configuration/Listeners.svelte';
   import Running from './configuration/Running.svelte';
 
   const t = $derived(language.texts.configuration);
   const common = $derived(language.texts.common);
-  const running = $derived(route.parts[1] === 'running');
+  const part = $derived(route.parts[1]);
   const tabs = $derived([
-    { title: t.listeners, href: href(['configuration']), current: !running },
-    { title: t.running, href: href(['configuration', 'running']), current: running },
+    { title: t.listeners, href: href(['configuration']), current: !part },
+    { title: t.expiries.title, href: href(['configuration', 'expiries']), current: part === 'expiries' },
+    ...(session.may('operator')
+      ? [{ title: t.running, href: href(['configuration', 'running']), current: part === 'running' }]
+      : []),
   ]);
+  const lead = $derived(!part ? t.listenersLead : part === 'expiries' ? t.expiries.lead : t.runningLead);
 </script>
 
-<Page
-  title={t.title}
-  lead={running ? t.runningLead : t.listenersLead}
-  tabs={session.may('operator') ? tabs : undefined}
->
-  {#if !running}
+<Page title={t.title} {lead} {tabs}>
+  {#if !part}
     <Listeners />
+  {:else if part === 'expiries'}
+    <Expiries />
   {:else if session.may('operator')}
     <Running />
   {:else}

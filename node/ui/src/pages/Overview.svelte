@@ -6,7 +6,7 @@
   import Archive from './overview/Archive.svelte';
   import Charts from './overview/Charts.svelte';
   import Connect from './overview/Connect.svelte';
-  import Memory from './overview/Memory.svelte';
+  import Figures from './overview/Figures.svelte';
   import Nodes from './overview/Nodes.svelte';
   import { sum } from './overview/values';
 
@@ -25,6 +25,7 @@
     <Button onclick={() => (connecting = true)}>{t.connect}</Button>
   {/snippet}
   {#if live.now}
+    <Figures now={live.now} />
     {#if live.now.alarms.length > 0}<Alarms alarms={live.now.alarms} />{/if}
     {#if sum(nodes, 'clients') === 0}
       <Panel title={t.connect}>
@@ -37,7 +38,6 @@
     <Charts {nodes} />
     <Nodes {nodes} kept={live.now.cluster} />
     {#if live.now.archive}<Archive archive={live.now.archive} />{/if}
-    <Memory {nodes} />
   {/if}
 </Page>
 

@@ -32,6 +32,22 @@ if (mode === 'trouble') {
 const named = (name) =>
   members.find((member) => member.name === name) ?? fail(404, 'not_found', `no node ${name}`);
 
+const expiries = [
+  [-1, 'crl', 'listeners.tls.crl_file', 'CN=Device issuing CA'],
+  [9, 'certificate', 'listeners.tls.cert_file', 'CN=mqtt.example.com'],
+  [80, 'api_key', '', 'deploy'],
+].map(([days, kind, source, name]) => {
+  const expires_at_s = Math.floor(Date.now() / 1000) + days * 86_400;
+  return {
+    kind,
+    source,
+    name,
+    expires_at_s,
+    alarm_at_s: expires_at_s - 14 * 86_400,
+    nodes: source ? ['n1', 'n2'] : [],
+  };
+});
+
 function live() {
   const wave = (size) =>
     Math.max(0, Math.round(size * (1 + Math.sin(Date.now() / 9000) / 4 + Math.random() / 8)));
@@ -56,6 +72,8 @@ function live() {
         ? { accounted_bytes: { sessions: 1.9e8, outbound: 4e7 }, unaccounted_bytes: 3e7, limit_bytes: 8.6e8 }
         : null,
       disk_free_bytes: up ? 4.4e10 : null,
+      backlog_bytes: up ? 2e9 : null,
+      backlog_budget_bytes: up ? 2e10 : null,
     };
   });
   const alarms = members
@@ -83,7 +101,8 @@ function live() {
     });
   }
   const cluster = { sessions: mode === 'empty' ? 0 : 20_114, retained_messages: 3210, queued_messages: 40 };
-  return { at_ms: Date.now(), cluster, nodes, alarms };
+  const upkeep = mode === 'empty' ? {} : { next_expiry: expiries[0], last_backup_ms: Date.now() - 2e7 };
+  return { at_ms: Date.now(), cluster, nodes, alarms, ...upkeep };
 }
 
 export const routes = {
@@ -102,6 +121,7 @@ export const routes = {
     response.on('close', () => clearInterval(timer));
   },
   'GET /api/v1/history': () => ({ step_s: 10, points: [], unanswered: mode === 'trouble' ? ['n3'] : [] }),
+  'GET /api/v1/expiries': () => ({ expiries, unanswered: [] }),
   'GET /api/v1/listeners': () => ({
     listeners: members.map(({ name, mqtt_addr }) => ({
       node: name,

@@ -26,6 +26,12 @@
     { name: t.version, value: [member.version, member.commit].filter(Boolean).join('+') || none },
     { name: t.clients, value: number(live?.clients) },
     { name: t.disk, value: bytes(live?.disk_free_bytes) },
+    {
+      name: t.budget,
+      value: live?.backlog_budget_bytes
+        ? `${bytes(live.backlog_bytes)} / ${bytes(live.backlog_budget_bytes)}`
+        : none,
+    },
     { name: t.lag, value: lag > 0 ? t.entries(number(lag)) : up ? t.upToDate : none },
   ]);
 </script>

@@ -17,6 +17,7 @@ export default {
   version: 'Version',
   clients: 'Clients',
   disk: 'Free disk',
+  budget: 'Disk budget',
   lag: 'Replication lag',
   entries: (count: string) => `${count} entries`,
   upToDate: 'up to date',
@@ -60,4 +61,23 @@ export default {
   noLeader: 'No leader',
   noLeaderText:
     'A majority of voters is unavailable. Clients cannot connect, subscribe, or publish at QoS 1 or 2.',
+
+  memoryByCategory: 'Memory by category',
+  category: 'Category',
+  memoryCategories: {
+    sessions: 'Sessions and subscriptions',
+    retained: 'Retained and delayed messages',
+    connections: 'Connections',
+    queues: 'Session queues',
+    outbound: 'Outbound buffers',
+    inbound: 'Inbound buffers',
+    replays: 'Replays',
+    flows: 'Flow buffers',
+    unwritten: 'Unwritten records',
+    log: 'Raft log and peer queues',
+    store: 'Message store',
+    logins: 'Login caches',
+  },
+  unaccounted: 'Unaccounted',
+  memoryLimit: 'Limit',
 };

@@ -19,6 +19,21 @@ export default {
   manual: 'How to fix this',
   severity: { critical: 'critical', warning: 'warning' },
 
+  figures: {
+    title: 'Key figures',
+    online: 'Clients online',
+    sessions: (count: string) => `${count} ${count === '1' ? 'session' : 'sessions'}`,
+    budget: 'Disk budget',
+    used: (used: string, budget: string, node: string) => `${used} of ${budget} on ${node}`,
+    backup: 'Last backup',
+    ago: (time: string) => `${time} ago`,
+    archived: 'Continuous archive',
+    noBackup: 'No backup on record',
+    expiry: 'Next expiry',
+    noExpiry: 'No certificate or key expires',
+    nothing: 'None',
+  },
+
   archive: {
     title: 'Archive',
     state: 'State',
@@ -89,23 +104,4 @@ export default {
   cpu: 'CPU',
   memory: 'Memory',
   disk: 'Free disk',
-
-  memoryByCategory: 'Memory by category',
-  category: 'Category',
-  memoryCategories: {
-    sessions: 'Sessions and subscriptions',
-    retained: 'Retained and delayed messages',
-    connections: 'Connections',
-    queues: 'Session queues',
-    outbound: 'Outbound buffers',
-    inbound: 'Inbound buffers',
-    replays: 'Replays',
-    flows: 'Flow buffers',
-    unwritten: 'Unwritten records',
-    log: 'Raft log and peer queues',
-    store: 'Message store',
-    logins: 'Login caches',
-  },
-  unaccounted: 'Unaccounted',
-  memoryLimit: 'Limit',
 };

@@ -19,6 +19,7 @@ const texts: typeof en = {
   version: '版本',
   clients: '客户端',
   disk: '可用磁盘',
+  budget: '磁盘配额',
   lag: '复制滞后',
   entries: (count) => `${count} 条日志`,
   upToDate: '已同步',
@@ -58,5 +59,24 @@ const texts: typeof en = {
   alone: '该节点目前单独运行。只要还没有存储数据，它仍可加入其他集群。',
   noLeader: '没有主节点',
   noLeaderText: '多数投票节点不可用。客户端无法连接、订阅，也无法以 QoS 1 和 2 发布。',
+
+  memoryByCategory: '内存分类',
+  category: '类别',
+  memoryCategories: {
+    sessions: '会话和订阅',
+    retained: '保留消息和延迟消息',
+    connections: '连接',
+    queues: '会话队列',
+    outbound: '发送缓冲区',
+    inbound: '接收缓冲区',
+    replays: '回放',
+    flows: '数据流缓冲区',
+    unwritten: '待写入的记录',
+    log: 'Raft 日志和节点间队列',
+    store: '消息存储',
+    logins: '登录缓存',
+  },
+  unaccounted: '未统计',
+  memoryLimit: '上限',
 };
 export default texts;

@@ -175,6 +175,21 @@ const texts: typeof en = {
   manual: '处理方法（英文）',
   severity: { critical: '严重', warning: '警告' },
 
+  figures: {
+    title: '关键指标',
+    online: '在线客户端',
+    sessions: (count) => `${count} 个会话`,
+    budget: '磁盘配额',
+    used: (used, budget, node) => `${node}：${used} / ${budget}`,
+    backup: '上次备份',
+    ago: (time) => `${time}前`,
+    archived: '持续归档',
+    noBackup: '没有备份记录',
+    expiry: '最近到期',
+    noExpiry: '没有会过期的证书或密钥',
+    nothing: '无',
+  },
+
   archive: {
     title: '归档',
     state: '状态',
@@ -238,24 +253,5 @@ const texts: typeof en = {
   cpu: 'CPU',
   memory: '内存',
   disk: '可用磁盘',
-
-  memoryByCategory: '内存分类',
-  category: '类别',
-  memoryCategories: {
-    sessions: '会话和订阅',
-    retained: '保留消息和延迟消息',
-    connections: '连接',
-    queues: '会话队列',
-    outbound: '发送缓冲区',
-    inbound: '接收缓冲区',
-    replays: '回放',
-    flows: '数据流缓冲区',
-    unwritten: '待写入的记录',
-    log: 'Raft 日志和节点间队列',
-    store: '消息存储',
-    logins: '登录缓存',
-  },
-  unaccounted: '未统计',
-  memoryLimit: '上限',
 };
 export default texts;

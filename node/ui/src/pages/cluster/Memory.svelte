@@ -5,7 +5,7 @@
   import { Panel, Table } from '../../lib/ui';
 
   let { nodes }: { nodes: LiveNode[] } = $props();
-  const t = $derived(language.texts.overview);
+  const t = $derived(language.texts.cluster);
   const reporting = $derived(nodes.flatMap(({ name, memory }) => (memory ? [{ name, ...memory }] : [])));
   const columns = $derived([
     { title: t.category },
