@@ -15,7 +15,12 @@ checkPages('busy cluster', at(''), {
   'no page': '/none',
 });
 checkPages('empty cluster', at('empty'), { overview: '/' });
-checkPages('a dead node', at('trouble'), { overview: '/', cluster: '/cluster' });
+checkPages('a dead node', at('trouble'), {
+  overview: '/',
+  cluster: '/cluster',
+  events: '/events',
+  alarms: '/events/alarms',
+});
 checkPages('with a key', at('key'), { 'sign in': '/' });
 
 test('an alarm shows its nodes and its manual page, and a consequence follows its cause uncounted', async () => {

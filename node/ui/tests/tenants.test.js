@@ -57,6 +57,7 @@ test('a tenant is added, limited, used with its own key and removed', async () =
   assert.deepEqual(await links.allInnerTexts(), [
     'Overview',
     'Clients',
+    'Events',
     'Messages',
     'Streams',
     'Queues',

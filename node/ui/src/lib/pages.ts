@@ -13,6 +13,8 @@ const addresses: Record<string, string> = {
   'configuration/running': 'Configuration',
   clients: 'Clients',
   'clients/:': 'Client',
+  events: 'Events',
+  'events/alarms': 'Events',
   messages: 'Messages',
   'messages/retained': 'Retained',
   'messages/delayed': 'Delayed',
@@ -30,12 +32,13 @@ const addresses: Record<string, string> = {
 };
 
 /** The sections that a caller who is limited to a tenant can use. Its overview is the page of that tenant. */
-const tenantSections = ['clients', 'messages', 'streams', 'queues', 'flows', 'access'];
+const tenantSections = ['clients', 'events', 'messages', 'streams', 'queues', 'flows', 'access'];
 
 /** In the order of the menu; their names are those of their texts. */
 const names = [
   'overview',
   'clients',
+  'events',
   'messages',
   'streams',
   'queues',

@@ -3,6 +3,7 @@ import clients from './en/clients';
 import cluster from './en/cluster';
 import common from './en/common';
 import configuration from './en/configuration';
+import events from './en/events';
 import flows from './en/flows';
 import messages from './en/messages';
 import overview from './en/overview';
@@ -17,6 +18,7 @@ export default {
   cluster,
   common,
   configuration,
+  events,
   flows,
   messages,
   overview,

@@ -3,6 +3,7 @@ import clients from './zh/clients';
 import cluster from './zh/cluster';
 import common from './zh/common';
 import configuration from './zh/configuration';
+import events from './zh/events';
 import flows from './zh/flows';
 import messages from './zh/messages';
 import overview from './zh/overview';
@@ -17,6 +18,7 @@ export default {
   cluster,
   common,
   configuration,
+  events,
   flows,
   messages,
   overview,
