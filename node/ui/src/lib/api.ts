@@ -34,6 +34,8 @@ export const connection = {
   members: (): string[] => [],
   /** An API key, or a token of the OpenID provider. */
   key: null as string | null,
+  /** How far the node's clock is ahead of the browser's, to about a second. */
+  skewMs: 0,
   /** Replaces a token that is about to expire. */
   refresh: async (): Promise<void> => {},
   /** Finds another node if the present one is dead; says whether it did. */
@@ -81,6 +83,7 @@ export async function request(
       throw new ApiError(0, 'unreachable', '');
     });
   }
+  connection.skewMs = Date.parse(response.headers.get('date') ?? '') + 500 - Date.now() || 0;
   if (response.ok) return response;
   const error = await errorOf(response);
   if (response.status === 401) connection.refused(key);

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { none } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { Badge } from '../../lib/ui';
   import { causes } from './diagnose';
@@ -15,6 +16,6 @@
       {t.causes[cause].short}
     </Badge>
   {:else}
-    <span class="soft">{t.fine}</span>
+    <span class="soft">{none}</span>
   {/each}
 </span>

@@ -1,14 +1,18 @@
 <script lang="ts">
   import { api } from '../../lib/api';
   import { bytes, duration, none, number } from '../../lib/format';
+  import { href } from '../../lib/href';
   import { language } from '../../lib/i18n/index.svelte';
   import { live } from '../../lib/live.svelte';
+  import { load } from '../../lib/load.svelte';
   import { paged } from '../../lib/paged.svelte';
   import { short } from '../../lib/payload';
   import { route } from '../../lib/route.svelte';
   import { session } from '../../lib/session.svelte';
   import { Badge, Button, Empty, Field, Input, Listed, Panel, Table } from '../../lib/ui';
+  import Results from '../events/Results.svelte';
   import Id from './Id.svelte';
+  import { refusedSubscriptions } from './refused';
   import type { Client } from './types';
 
   const t = $derived(language.texts.clients);
@@ -18,11 +22,14 @@
   const orders = ['id', 'newest', 'oldest'] as const;
   const order = $derived(orders.find((order) => order === route.query.get('order')) ?? 'id');
   const nodes = $derived(new Set([...(live.now?.nodes ?? []).map(({ name }) => name), node].filter(Boolean)));
-  let typed = $state(route.query.get('search') ?? '');
+  let typed = $derived(text);
 
-  const found = paged<Client>('clients', (cursor, signal) =>
-    api.get('clients', { search: text, connected, node, order, cursor, limit: 50 }, signal),
-  );
+  let readAtMs = 0;
+  const found = paged<Client>('clients', (cursor, signal) => {
+    if (!cursor) readAtMs = Date.now();
+    return api.get('clients', { search: text, connected, node, order, cursor, limit: 50 }, signal);
+  });
+  const refused = load((signal) => refusedSubscriptions(found.items, text, readAtMs, signal));
 
   /** A client that reconnects between two pages may be on both. */
   const distinct = (clients: Client[]) => [...new Map(clients.map((client) => [client.id, client])).values()];
@@ -99,6 +106,9 @@
               {client.connected ? t.connected : t.away}
             </Badge>
             {#if client.connected}<span class="soft">{duration(client.connected_for_s)}</span>{/if}
+            {#if refused.value?.some(({ subject }) => subject === client.id)}
+              <p class="refused">{t.refused}</p>
+            {/if}
           </td>
           <td class="wide mono">{client.username === null ? none : short(client.username, 32)}</td>
           <td class="wide mono address">{client.address ?? none}</td>
@@ -122,10 +132,24 @@
     {/snippet}
   </Listed>
 </Panel>
+{#if text && !found.busy}
+  {#if found.items.length === 0}
+    <Results title={t.matchingEvents} query={{ search: text, limit: 20 }} />
+  {:else}
+    <p><a href={href(['events'], { search: text })}>{t.seeEvents}</a></p>
+  {/if}
+{/if}
 
 <style>
   form {
     grid-template-columns: minmax(0, 1fr) repeat(4, auto);
+  }
+  /* It appears after the table has chosen its layout, so it must not widen the column. */
+  .refused {
+    color: var(--bad);
+    font-size: 0.87em;
+    white-space: normal;
+    overflow-wrap: anywhere;
   }
   .total {
     min-height: 1lh;

@@ -1,14 +1,24 @@
 <script lang="ts">
+  import { untrack } from 'svelte';
   import { bytes, duration, number } from '../../lib/format';
   import { href } from '../../lib/href';
   import { language } from '../../lib/i18n/index.svelte';
+  import { load } from '../../lib/load.svelte';
+  import { short } from '../../lib/payload';
   import { session } from '../../lib/session.svelte';
+  import Reason from '../events/Reason.svelte';
   import { causes } from './diagnose';
+  import { refusedSubscriptions } from './refused';
   import type { Client } from './types';
 
   let { client }: { client: Client } = $props();
   const t = $derived(language.texts.clients);
   const found = $derived(causes(client));
+  // Untracked, or each poll of the client would cancel a slow search.
+  const refused = load(
+    (signal) => untrack(() => refusedSubscriptions([client], client.id, Date.now(), signal)),
+    5000,
+  );
   const values = $derived({
     waiting: number(client.queued),
     size: bytes(client.queued_bytes),
@@ -19,8 +29,21 @@
   });
 </script>
 
-{#if found.length > 0}
+{#if found.length > 0 || refused.value?.length}
   <ul aria-label={t.why}>
+    {#each refused.value ?? [] as { kind, topics, text }, at (at)}
+      <li class="bad">
+        <strong>{t.refusedTitle}</strong>
+        <code>{topics.map((topic) => short(topic)).join(', ')}</code>
+        <p><Reason {text} /></p>
+        <p>
+          {t.refusedHelp}
+          {#if kind === 'denial' && session.may('admin')}<a href={href(['access', 'rules'])}>
+              {t.seeRules}
+            </a>{/if}
+        </p>
+      </li>
+    {/each}
     {#each found as cause (cause)}
       <li class:bad={cause === 'dropped'} class:quiet={cause === 'catches_up'}>
         <strong>{t.causes[cause].title}</strong>

@@ -88,7 +88,12 @@ export default {
       help: 'The backlog should shrink shortly.',
     },
   },
-  fine: 'Healthy',
+  refused: 'subscription refused',
+  refusedTitle: 'A subscription was refused',
+  refusedHelp: 'After you fix the cause, the client must subscribe again.',
+  seeRules: 'View the ACL',
+  seeEvents: 'Missing a device? Search the events',
+  matchingEvents: 'Matching events',
   seeQueue: 'View queued messages',
   seeTrace: 'Trace this client',
 

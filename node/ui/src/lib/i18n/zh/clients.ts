@@ -73,7 +73,12 @@ const texts: typeof en = {
       help: '积压应很快减少。',
     },
   },
-  fine: '正常',
+  refused: '订阅被拒绝',
+  refusedTitle: '有订阅被拒绝',
+  refusedHelp: '排除原因后，客户端需要重新订阅。',
+  seeRules: '查看 ACL',
+  seeEvents: '找不到设备？搜索事件',
+  matchingEvents: '匹配的事件',
   seeQueue: '查看消息队列',
   seeTrace: '跟踪此客户端',
 

@@ -1,0 +1,109 @@
+// A node that requires authentication, restricts client IDs, and has an ACL and API keys.
+import assert from 'node:assert/strict';
+import { after, afterEach, before, describe, test } from 'node:test';
+import { setTimeout as delay } from 'node:timers/promises';
+import { end, open } from './browser.js';
+import { logIn, publication, silent, subscribe } from './mqtt.js';
+import { ownCluster } from './servers.js';
+
+after(end);
+
+describe('a production configuration', () => {
+  const sockets = [];
+  const rules = ['allow user * any own/#'];
+  let node, stop, root, page, close, users;
+
+  async function call(method, route, body) {
+    const headers = { 'content-type': 'application/json', ...(root && { authorization: `Bearer ${root}` }) };
+    const response = await fetch(`${node.url}api/v1/${route}`, {
+      method,
+      headers,
+      body: JSON.stringify(body),
+    });
+    const text = await response.text();
+    assert.ok(response.ok, `${route}: ${text}`);
+    return text && JSON.parse(text);
+  }
+  async function until(route, matches) {
+    for (const deadline = Date.now() + 30_000; !matches(await call('GET', route)); await delay(50)) {
+      assert.ok(Date.now() < deadline, `${route} never matched ${matches}`);
+    }
+  }
+  const addKey = async (name, role, tenant) => (await call('POST', 'apikeys', { name, role, tenant })).secret;
+  const login = (user) => ({ user, password: users.find(({ name }) => name === user).password });
+  async function device(user, filter, options) {
+    const socket = await silent(node, user, filter, { ...login(user), ...options });
+    sockets.push(socket.on('error', () => {}));
+    return socket;
+  }
+  async function connack(user, password) {
+    const { socket, code } = await logIn(node, user, { user, password });
+    socket.destroy();
+    return code;
+  }
+  const press = (name, within = page) => within.getByRole('button', { name, exact: true }).click();
+  const follow = (name) => page.getByRole('link', { name, exact: true }).first().click();
+  const item = (hasText) => page.getByRole('listitem').filter({ hasText });
+  async function visit(hash, key = root) {
+    ({ page, close } = await open(`${node.url}#/${hash}`));
+    await page.getByLabel('API key').fill(key);
+    await press('Sign in');
+    await page.locator('#menu').waitFor();
+  }
+  async function search(text) {
+    await page.getByRole('searchbox').fill(text);
+    await press('Search');
+  }
+
+  before(async () => {
+    const settings = ['required=true', 'client_ids=user', 'failed_login_delay_ms=0'];
+    const cluster = await ownCluster([
+      '--nodes',
+      '1',
+      ...settings.flatMap((key) => ['--set', `auth.${key}`]),
+    ]);
+    [node, stop] = [cluster.nodes[0], cluster.stop];
+    root = await addKey('root', 'admin');
+    const names = ['pump', 'capped', 'noisy', ...Array.from({ length: 500 }, (_, at) => `user-${at}`)];
+    ({ generated: users } = await call('POST', 'users', { users: names.map((name) => ({ name })) }));
+    await call('PUT', 'users/capped/quotas', { subscriptions: 0 });
+    await call('PUT', 'rules', { rules });
+    (await device('noisy', 'own/a')).write(Buffer.concat(Array(500).fill(publication('other'))));
+  });
+  afterEach(() => close?.());
+  after(() => {
+    for (const socket of sockets) socket.destroy();
+    return stop();
+  });
+
+  test('shows why three devices get nothing, beside a noisy one', async () => {
+    const pump = await device('pump', 'fleet/<b>');
+    await device('capped', 'own/b');
+    assert.notEqual(await connack('stranger', 'wrong'), 0);
+    await until('events', ({ events }) =>
+      ['pump', 'capped', 'stranger'].every((id) => events.some(({ subject }) => subject === id)),
+    );
+
+    await visit('clients');
+    const flagged = page.getByRole('row').filter({ hasText: 'subscription refused' }).getByRole('link');
+    await flagged.first().waitFor();
+    assert.deepEqual(await flagged.allInnerTexts(), ['capped', 'pump']);
+    await search('strang');
+    await item('stranger').getByText('invalid username or password').waitFor();
+
+    await follow('Events');
+    await item('×500').waitFor();
+    await item('capped').getByText('user quota exceeded: subscriptions').waitFor();
+    await page.getByLabel('Type').selectOption('denial');
+    await search('FLEET');
+    await item('×500').waitFor({ state: 'detached' });
+    await follow('pump');
+    await item('A subscription was refused').getByText('fleet/<b>').waitFor();
+
+    await call('PUT', 'rules', { rules: [...rules, 'allow user pump subscribe fleet/#'] });
+    await subscribe(pump, 'fleet/<b>');
+    await follow('Clients');
+    await flagged.first().waitFor();
+    assert.deepEqual(await flagged.allInnerTexts(), ['capped']);
+  });
+});
