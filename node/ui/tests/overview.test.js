@@ -154,12 +154,13 @@ describe('the overview', () => {
 
 test('every alarm has a Chinese translation', () => {
   const source = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
-  const [alarms] = source('../../api/src/routes/live/alarms.rs').split('#[cfg(test)]');
-  const codes = alarms.match(/(?<=(?:critical\(|warning\(|=> \(|\.0,)\s*")[a-z_]+(?=")/g);
+  const catalog = source('../../api/src/routes/live/alarm_catalog.rs');
+  const codes = catalog.match(/(?<=(?:shared|per_node)\(\s*")\w+/g);
   assert.ok(codes.length >= 30, codes.join());
   const chinese = source('../src/lib/i18n/zh/overview.ts');
+  const names = source('../src/lib/i18n/zh/events.ts');
   assert.deepEqual(
-    codes.filter((code) => !chinese.includes(` ${code}: (`)),
+    codes.filter((code) => !chinese.includes(` ${code}: (`) || !names.includes(` ${code}: '`)),
     [],
   );
 });

@@ -106,4 +106,15 @@ describe('a production configuration', () => {
     await flagged.first().waitFor();
     assert.deepEqual(await flagged.allInnerTexts(), ['capped']);
   });
+
+  test('an alarm leads to its clients, and has a history', async () => {
+    await visit('');
+    const alarm = item('denied by the ACL');
+    assert.doesNotMatch(await alarm.innerText(), /rookery |logs/);
+    await alarm.getByRole('link', { name: 'View denied publishes' }).click();
+    await item('×500').getByRole('link', { name: 'noisy' }).waitFor();
+    await until('events?kind=alarm&search=denied', ({ events }) => events.length > 0);
+    await follow('Alarms');
+    await item('messages_discarded').getByText('active for').waitFor();
+  });
 });

@@ -4,6 +4,7 @@
   import { language } from '../../lib/i18n/index.svelte';
   import { short, visible } from '../../lib/payload';
   import { Badge } from '../../lib/ui';
+  import { alarmLinks } from '../overview/alarmLinks';
   import Reason from './Reason.svelte';
   import type { LogEvent } from './types';
 
@@ -43,6 +44,9 @@
       </p>{/if}
     {#if event.error}<p class="error">{language.texts.common.failed}: <Reason text={event.error} /></p>{/if}
     <p class="row soft">
+      {#each kind === 'alarm' ? alarmLinks(action, subject, event.nodes[0]) : [] as [label, href] (href)}
+        <a {href}>{language.texts.overview.links[label]}</a>
+      {/each}
       {#if event.user}<span>
           {kind === 'admin' ? t.caller : t.user} <code>{visible(event.user)}</code>
         </span>{/if}

@@ -3,12 +3,17 @@
   import { language } from '../../lib/i18n/index.svelte';
   import { live, type Alarm } from '../../lib/live.svelte';
   import { Badge, Words } from '../../lib/ui';
+  import { alarmLinks } from './alarmLinks';
 
   let { alarms }: { alarms: Alarm[] } = $props();
   const t = $derived(language.texts.overview);
   const rank = ({ caused_by, severity }: Alarm) => (caused_by ? 2 : severity === 'critical' ? 0 : 1);
   const sorted = $derived([...alarms].sort((one, other) => rank(one) - rank(other)));
-  const words = (alarm: Alarm) => t.alarmWords[alarm.code]?.(alarm) ?? [alarm.text, alarm.help];
+  const words = (alarm: Alarm) =>
+    t.alarmWords[alarm.code]?.(alarm) ?? [
+      alarm.text,
+      t.advice[`${alarm.code}/${alarm.subject}`] ?? t.advice[alarm.code] ?? alarm.help,
+    ];
   /** The node that served the dashboard may be the one that is down. */
   const manual = ({ docs }: Alarm) => `${live.elsewhere?.address ?? home}ui/${docs}`;
 </script>
@@ -25,6 +30,9 @@
         </p>
         <p><Words text={help.charAt(0).toUpperCase() + help.slice(1)} /></p>
         <p class="row soft details">
+          {#each alarmLinks(alarm.code, alarm.subject ?? '', alarm.node ?? undefined) as [label, href] (href)}
+            <a class="target" {href}>{t.links[label]}</a>
+          {/each}
           {#if causes.length > 0}<span>{t.causedBy(causes.map((cause) => words(cause)[0]))}</span>{/if}
           {#if alarm.nodes?.length}<span>{t.alarmNodes(alarm.nodes)}</span>{/if}
           {#if alarm.docs}<a href={manual(alarm)} target="_blank" hreflang="en">{t.manual}</a>{/if}
@@ -49,6 +57,9 @@
   .details {
     gap: 0 1.5rem;
     font-size: 0.87rem;
+  }
+  .target {
+    font-weight: 600;
   }
   .critical {
     border-color: var(--bad);

@@ -4,19 +4,21 @@ import type en from '../en/overview';
 const drops: Record<string, [cause: string, help: string] | undefined> = {
   queue_full: [
     '队列或磁盘配额已满',
-    '节点日志记录了相关客户端：请排空或结束该会话，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
+    '请消费或清空相关会话的队列，或调高 limits.max_backlog_bytes 或 limits.max_session_queued_messages',
   ],
-  denied: [
-    '被 ACL 拒绝',
-    '节点日志记录了相关客户端和主题：请用 `rookery acl check` 检查；3.x 发布者不会收到错误',
-  ],
-  too_large: ['超过订阅者的最大报文长度', '节点日志记录了相关客户端：请调高该客户端的最大报文长度'],
-  no_member: ['共享订阅没有可用的成员', '节点日志记录了相关共享订阅：请让其成员使用持久会话'],
+  denied: ['被 ACL 拒绝', '请修正客户端的主题或 ACL；MQTT 3.x 发布者不会收到错误'],
+  too_large: ['超过订阅者的最大报文长度', '请调高相关客户端的最大报文长度'],
+  no_member: ['共享订阅没有可用的成员', '请让共享订阅的成员使用持久会话'],
   overloaded: [
     '集群过载，无法缓冲 QoS 0 消息',
     '请通过 rookery_publishes_refused_total 和 rookery_forwards_refused_total 查找瓶颈',
   ],
 };
+
+const expires = (leftS: number | null) =>
+  leftS && leftS > 0 ? `将在 ${Math.ceil(leftS / 86_400)} 天内过期` : '已过期';
+/** The node's diagnostic, without the summary before it. */
+const quoted = (text: string) => `\`${text.replace(/^.*?: |`/g, '')}\``;
 
 const texts: typeof en = {
   title: '总览',
@@ -25,10 +27,7 @@ const texts: typeof en = {
     (leader ? `主节点是 ${leader}。` : '当前没有主节点。'),
   alarms: '告警',
   alarmWords: {
-    node_down: ({ node }) => [
-      `${node} 已离线`,
-      `请查看其日志并重新启动，或用 \`rookery cluster forget ${node}\` 将其移除`,
-    ],
+    node_down: ({ node }) => [`${node} 已离线`, '请重新启动该节点；如果它无法恢复，请将其移除'],
     no_quorum: () => [
       '集群已失去多数派：客户端无法连接、订阅，也无法以 QoS 1 和 2 发布',
       '请启动节点，直到半数以上的投票节点在线，并检查它们能否互相访问集群端口',
@@ -83,32 +82,52 @@ const texts: typeof en = {
       '请替换证书文件：节点会自动加载新证书，现有连接不受影响',
     ],
     certificate_expires: ({ node, subject, value }) => [
-      `${node} 上 ${subject} 的证书将在 ${Math.ceil((value ?? 0) / 86_400)} 天内过期`,
+      `${node} 上 ${subject} 的证书${expires(value)}`,
       '请替换证书文件：节点会自动加载新证书，现有连接不受影响',
+    ],
+    certificate_refused: ({ node, subject, text }) => [
+      `${node} 无法加载 ${subject} 更新后的 TLS 文件`,
+      `原文件仅在节点重启前有效，请修正新文件：${quoted(text)}`,
+    ],
+    ca_expires: ({ node, subject, value }) => [
+      `${node} 上 ${subject} 的客户端 CA ${expires(value)}`,
+      '请在文件中添加新 CA，重新签发客户端证书，然后移除旧 CA',
+    ],
+    crl_expires: ({ node, subject, value }) => [
+      `${node} 上 ${subject} 的吊销列表${expires(value)}`,
+      '请替换该文件：节点会自动加载，现有连接不受影响',
+    ],
+    crl_expired: ({ node, subject }) => [
+      `${node} 上 ${subject} 的吊销列表已过期`,
+      '替换该文件之前，此 CA 的所有客户端都会被拒绝',
+    ],
+    api_key_expires: ({ subject, value }) => [
+      `API 密钥 ${subject} ${expires(value)}`,
+      '请为其使用者创建新密钥，然后删除此密钥',
     ],
     tenant_at_quota: ({ subject }) => [
       `租户 ${subject} 已达到配额上限`,
-      `用 \`rookery tenants show ${subject}\` 查看用量，用 \`rookery tenants set\` 调高配额`,
+      '请检查其用量；如果负载符合预期，请调高配额',
     ],
     config_refused: ({ node }) => [
       `${node} 最近一次重新加载的配置有误`,
-      '用 `rookery config reload` 查看错误；节点无法以此配置启动',
+      '请修正配置中的错误，否则节点无法重启',
     ],
     flow_waits: ({ subject, value }) => [
       `数据流 ${subject} 的消息已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
-      `用 \`rookery flow show ${subject}\` 查看原因：可能已暂停，或目标过慢、不可达`,
+      '它可能已暂停，或目标过慢、不可达',
     ],
     flow_loses: ({ node, value }) => [
       `${node} 上的数据流因缓冲区已满，每秒丢弃 ${value} 条消息`,
-      '用 `rookery flow ls` 查看；如果磁盘有空间，请调高 flows.buffer_bytes',
+      '请修复其目标；如果磁盘有空间，也可调高 flows.buffer_bytes',
     ],
     flow_dead_letters: ({ subject, value }) => [
       `数据流 ${subject} 有 ${value} 条死信`,
-      `用 \`rookery queue dead ls ${subject?.replace(/[^/]+$/, 'flow:$&')}\` 查看原因，然后将其重新入队或清除`,
+      '请查看原因，然后将其重新入队或清除',
     ],
     queue_dead_letters: ({ subject, value }) => [
       `工作队列 ${subject} 有 ${value} 条死信`,
-      `用 \`rookery queue dead ls ${subject}\` 查看原因，然后将其重新入队或清除`,
+      '请查看原因，然后将其重新入队或清除',
     ],
     queue_full: ({ subject, value }) => [
       `工作队列 ${subject} 已达到其上限的 ${Math.round(value ?? 0)}%`,
@@ -118,11 +137,11 @@ const texts: typeof en = {
     ],
     queue_stalled: ({ subject, value }) => [
       `工作队列 ${subject} 最早的任务已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
-      `用 \`rookery queue show ${subject}\` 查看其消费者：可能没有消费者，或处理过慢`,
+      '其消费者可能已离线、持续失败或处理过慢',
     ],
     messages_dropped: ({ node, value }) => [
       `因客户端处理过慢，${node} 每秒丢弃 ${value} 条消息`,
-      '请在客户端列表中找出最慢的客户端；提高其速度，或用共享订阅分担',
+      '请提高这些客户端的速度，或用共享订阅分担',
     ],
     messages_discarded: ({ node, subject, value, help }) => {
       const [cause, remedy] = drops[subject ?? ''] ?? [subject, help];
@@ -130,24 +149,24 @@ const texts: typeof en = {
     },
     backlog_budget: ({ node, value }) => [
       `积压消息已占用 ${node} 磁盘配额的 ${Math.round(value ?? 0)}%`,
-      '用 `rookery clients ls` 找出积压最多的会话，将其排空或结束；或调高 limits.max_backlog_bytes',
+      '请消费或清空最大的积压，或调高 limits.max_backlog_bytes',
     ],
     backlog_damaged: ({ node, subject, value }) => [
       `${node} 上有 ${value} 条已存储的消息损坏或丢失${subject ? `：${subject}` : ''}`,
       '节点会从其他节点修复：请确保其他节点在线，并检查磁盘；若所有节点都没有副本，请运行 `rookery cluster discard-unreadable`',
     ],
-    archive_failing: () => [
+    archive_failing: ({ text }) => [
       '归档失败，最近的变更无法恢复',
-      '客户端不受影响：请用 `rookery archive status` 查看原因，并检查存储桶',
+      `客户端不受影响，请检查存储桶和归档配置：${quoted(text)}`,
     ],
-    archive_gap: () => ['归档存在缺口', '归档会自动修复：请用 `rookery archive status` 查看仍可恢复的时段'],
+    archive_gap: () => ['归档存在缺口', '归档会自动修复：总览页列出了仍可恢复的时段'],
     store_failing: ({ node }) => [
       `${node} 的消息存储发生 I/O 错误`,
       '错误见节点的日志：请检查磁盘空间、文件权限和磁盘；修复后节点会自动恢复，无需重启',
     ],
     logins_refused: ({ node, value }) => [
       `${node} 每秒有 ${value} 次认证失败`,
-      '审计日志记录了地址和用户名：请修正这些客户端，或将其封禁',
+      '请修正这些客户端的凭据，或将其封禁',
     ],
     reconnects: ({ node, value }) => [
       `${node} 的客户端反复重连，每秒 ${value} 次`,
@@ -169,6 +188,23 @@ const texts: typeof en = {
       `${node} 每秒有 ${value} 条消息无法转发到其他节点`,
       '请检查节点之间的网络，以及较慢节点的负载',
     ],
+  },
+  // `alarmWords` has the advice for every code.
+  advice: {},
+  links: {
+    clients: '查看相关客户端',
+    deniedPublishes: '查看被拒绝的发布',
+    deniedDeliveries: '查看被拒绝的投递',
+    backlogs: '查看最大的积压',
+    logins: '查看失败的登录',
+    queue: '查看队列',
+    deadLetters: '查看死信',
+    flow: '查看数据流',
+    flows: '查看数据流',
+    tenant: '查看租户',
+    expiries: '查看有效期',
+    configuration: '查看配置',
+    nodes: '查看节点',
   },
   causedBy: (causes) => `起因：${causes.join('；')}`,
   alarmNodes: (nodes) => `节点：${nodes.join('、')}`,
