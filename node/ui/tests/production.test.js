@@ -117,4 +117,17 @@ describe('a production configuration', () => {
     await follow('Alarms');
     await item('messages_discarded').getByText('active for').waitFor();
   });
+
+  test("an operator purges a session's queue", async () => {
+    (await device('user-1', 'own/backlog', { persistent: true })).destroy();
+    await until('clients/user-1', ({ connected }) => !connected);
+    await call('POST', 'publish', Array(3).fill({ topic: 'own/backlog', payload: 'x', qos: 1 }));
+    await visit('clients/user-1?tab=queue', await addKey('purger', 'operator'));
+    await page.getByText('Queued messages: 3').waitFor();
+    await press('Purge…');
+    await press('Purge');
+    await page.getByText('No queued messages').waitFor();
+    const { queued, subscriptions } = await call('GET', 'clients/user-1');
+    assert.deepEqual([queued, subscriptions], [0, 1]);
+  });
 });

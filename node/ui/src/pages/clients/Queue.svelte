@@ -3,8 +3,8 @@
   import { bytes, duration, number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
-  import { visible } from '../../lib/payload';
-  import { Badge, Button, Empty, Listed, Panel, Table } from '../../lib/ui';
+  import { short, visible } from '../../lib/payload';
+  import { Badge, Button, Confirm, Empty, Listed, Panel, Table } from '../../lib/ui';
   import type { Client, Queued } from './types';
 
   let { id, client }: { id: string; client?: Client | null } = $props();
@@ -12,10 +12,26 @@
   const queue = paged<Queued>('messages', (cursor, signal) =>
     api.get(path`clients/${id}/queue`, { cursor }, signal),
   );
+
+  async function purge() {
+    const { purged } = await api.delete<{ purged: number }>(path`clients/${id}/queue`);
+    queue.reload();
+    return t.purged(number(purged));
+  }
 </script>
 
 <Panel title={client ? t.queueOf(number(client.queued)) : t.parts.queue} flush>
-  {#snippet aside()}<Button onclick={() => queue.reload()}>{t.reload}</Button>{/snippet}
+  {#snippet aside()}
+    <Button onclick={() => queue.reload()}>{t.reload}</Button>
+    {#if client?.persistent}
+      <Confirm
+        label={t.purge}
+        title={t.purgeTitle(short(id))}
+        text={t.purgeText(number(client.queued))}
+        action={purge}
+      />
+    {/if}
+  {/snippet}
   <Listed of={queue}>
     {#snippet children(messages)}
       <Table

@@ -146,6 +146,11 @@ export default {
   notKept: 'not stored for clean sessions',
   unacknowledged: 'in flight',
   waits: 'queued',
+  purge: 'Purge',
+  purgeTitle: (id: string) => `Purge the queue of ${id}`,
+  purgeText: (count: string) =>
+    `This permanently deletes its queued messages (currently ${count}). Its subscriptions, and messages of shared subscriptions and streams, are kept.`,
+  purged: (count: string) => `Messages purged: ${count}.`,
   nothingWaits: 'No queued messages',
 
   filter: 'Topic filter',

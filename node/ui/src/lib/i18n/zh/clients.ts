@@ -130,6 +130,11 @@ const texts: typeof en = {
   notKept: '此类会话不保留内容',
   unacknowledged: '已发送，未确认',
   waits: '排队中',
+  purge: '清空',
+  purgeTitle: (id) => `清空 ${id} 的队列`,
+  purgeText: (count) =>
+    `将永久删除其排队的消息（当前 ${count} 条）。其订阅，以及来自共享订阅和消息流的消息会保留。`,
+  purged: (count) => `已清除 ${count} 条消息。`,
   nothingWaits: '队列为空',
 
   filter: '主题过滤器',
