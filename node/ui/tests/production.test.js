@@ -130,4 +130,31 @@ describe('a production configuration', () => {
     const { queued, subscriptions } = await call('GET', 'clients/user-1');
     assert.deepEqual([queued, subscriptions], [0, 1]);
   });
+
+  test('a user is found among 500, and both passwords work during a rotation', async () => {
+    await visit('access');
+    const first = page.locator('tbody tr').first();
+    for (const name of ['user-499', 'user-7']) {
+      await page.getByLabel('Jump to name').fill(name);
+      await first.getByText(name, { exact: true }).waitFor();
+    }
+    await press('Change password for user-7');
+    await page.getByLabel('Password', { exact: true }).fill('rotated');
+    await page.getByLabel('Grace period').selectOption('1 day');
+    await press('Change password');
+    await first.getByText('Old password expires in').waitFor();
+    for (const password of [login('user-7').password, 'rotated'])
+      assert.equal(await connack('user-7', password), 0);
+  });
+
+  test('a group is found by its name', async () => {
+    await Promise.all(
+      Array.from({ length: 30 }, (_, at) =>
+        call('PUT', `groups/room-${at}`, { subscriptions: ['own/news'] }),
+      ),
+    );
+    await visit('access/groups');
+    await page.getByLabel('Jump to name').fill('room-17');
+    await page.locator('tbody tr').first().getByText('room-17').waitFor();
+  });
 });

@@ -1,10 +1,11 @@
 <script lang="ts">
   import { api, path } from '../../lib/api';
   import { Attempt } from '../../lib/attempt.svelte';
+  import { duration } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
   import { paged } from '../../lib/paged.svelte';
   import { short, visible } from '../../lib/payload';
-  import { Button, Dialog, Empty, Failure, Input, Listed, Panel, Table } from '../../lib/ui';
+  import { Button, Dialog, Empty, Failure, Field, Input, Listed, Panel, Table } from '../../lib/ui';
   import UserQuotasDialog from '../tenants/UserQuotasDialog.svelte';
   import FirstUser from './FirstUser.svelte';
   import From from './From.svelte';
@@ -15,6 +16,8 @@
     name: string;
     password: string | null;
     scram: boolean;
+    /** How long the previous password remains valid. */
+    grace_s?: number;
   }
   const t = $derived(language.texts.access);
   let from = $state('');
@@ -28,6 +31,7 @@
   let chosen = $state.raw<string | null>(null);
   let name = $state('');
   let password = $state('');
+  let graceS = $state(0);
   let isShown = $state(false);
   let removing = $state(false);
   let quotasOf = $state<string | null>(null);
@@ -43,12 +47,12 @@
     edit(null);
   }
   function edit(user: string | null) {
-    [chosen, name, password, isShown] = [user, user ?? '', '', false];
+    [chosen, name, password, isShown, graceS] = [user, user ?? '', '', false, 0];
     open = true;
   }
   async function save() {
     const rules = chosen === null ? [rule.trim(), keepAccess ? ALLOW_ALL : ''].filter(Boolean) : [];
-    await withRules(rules, () => api.put(path`users/${name}`, { password }));
+    await withRules(rules, () => api.put(path`users/${name}`, { password, grace_s: graceS || undefined }));
     password = '';
     found.reload();
     return chosen === null ? t.userAdded(short(name)) : t.passwordSet(short(name));
@@ -75,7 +79,10 @@
         key={(user) => user.name}
       >
         {#snippet row(user: User)}
-          <td class="mono" title={visible(user.name)}>{short(user.name)}</td>
+          <td>
+            <span class="mono" title={visible(user.name)}>{short(user.name)}</span>
+            {#if user.grace_s}<p class="soft">{t.graceLeft(duration(user.grace_s))}</p>{/if}
+          </td>
           <td class="wide soft">
             {[user.password ? t.password : '', user.scram ? 'SCRAM-SHA-256' : ''].filter(Boolean).join(', ')}
           </td>
@@ -120,8 +127,6 @@
 >
   {#if chosen === null}
     <Input label={t.name} hint={first ? undefined : t.userHint} required bind:value={name} />
-  {:else}
-    <p>{t.passwordText}</p>
   {/if}
   <Input
     label={t.password}
@@ -131,6 +136,17 @@
     bind:value={password}
   />
   <label class="row"><input type="checkbox" bind:checked={isShown} />{t.showPassword}</label>
+  {#if chosen !== null}
+    <Field label={t.grace} hint={graceS ? t.graceText : t.passwordText}>
+      {#snippet children(field)}
+        <select {...field} bind:value={graceS}>
+          {#each [0, 1, 24, 7 * 24, 30 * 24] as hours (hours)}
+            <option value={hours * 3600}>{hours ? duration(hours * 3600) : t.noGrace}</option>
+          {/each}
+        </select>
+      {/snippet}
+    </Field>
+  {/if}
   {#if first && chosen === null}<FirstUser {first} bind:rule bind:keepAccess />{/if}
 </Dialog>
 {#if quotasOf !== null}<UserQuotasDialog name={quotasOf} close={() => (quotasOf = null)} />{/if}
