@@ -68,6 +68,9 @@ describe('a production configuration', () => {
     ({ generated: users } = await call('POST', 'users', { users: names.map((name) => ({ name })) }));
     await call('PUT', 'users/capped/quotas', { subscriptions: 0 });
     await call('PUT', 'rules', { rules });
+    // Created first, so that the node samples them while other tests run.
+    for (const kind of ['queues', 'streams']) await call('PUT', `${kind}/work`, { filters: ['work'] });
+    await call('PUT', 'flows/work', { sql: 'SELECT topic FROM "work"', to: 'topic:b', paused: true });
     (await device('noisy', 'own/a')).write(Buffer.concat(Array(500).fill(publication('other'))));
   });
   afterEach(() => close?.());
@@ -156,5 +159,18 @@ describe('a production configuration', () => {
     await visit('access/groups');
     await page.getByLabel('Jump to name').fill('room-17');
     await page.locator('tbody tr').first().getByText('room-17').waitFor();
+  });
+
+  test('charts open with history', async () => {
+    await visit('clients');
+    // A rate needs two samples, and a page whose clock stands still polls only once.
+    await page.clock.install();
+    await page.clock.pauseAt(Date.now() + 60_000);
+    for (const kind of ['queues', 'streams', 'flows']) {
+      await until(`${kind}/work/history`, ({ samples }) => samples[0]?.at_ms < Date.now() - 3000);
+      await page.goto(`${node.url}#/${kind}/work`);
+      const rate = { queues: 'Enqueued 0', streams: 'Appended 0', flows: 'Received 0' }[kind];
+      await page.getByRole('region', { name: 'Rate per second' }).getByText(rate).waitFor();
+    }
   });
 });

@@ -187,3 +187,18 @@ test('a trend is bounded, and has no rate across a counter reset, a change of no
   assert.equal(rate(6000, ['n1', 'n2'], 60_000), null);
   assert.equal(trend.points.at(-2).sent, undefined, 'a gap in the line');
 });
+
+test('recorded samples precede the polled ones, even if they arrive later', () => {
+  const trend = new Trend();
+  const sample = (at_ms) => ({ at_ms, counters: { sent: at_ms / 200 }, gauges: {} });
+  trend.add(sample(25_000), 25_000);
+  trend.seed([10_000, 20_000, 30_000].map(sample));
+  assert.deepEqual(
+    trend.points.map(({ at_ms, sent }) => [at_ms, sent]),
+    [
+      [10_000, null],
+      [20_000, 5],
+      [25_000, 5],
+    ],
+  );
+});

@@ -2,7 +2,7 @@
   import { api, path } from '../lib/api';
   import { Attempt } from '../lib/attempt.svelte';
   import TrendCharts from '../lib/chart/TrendCharts.svelte';
-  import { Trend } from '../lib/chart/trend.svelte';
+  import { recordedTrend } from '../lib/chart/recorded';
   import { number } from '../lib/format';
   import { href } from '../lib/href';
   import { language } from '../lib/i18n/index.svelte';
@@ -16,7 +16,7 @@
 
   const t = $derived(language.texts.flows);
   const name = route.parts[1] ?? '';
-  const trend = new Trend<'received' | 'sent' | 'waiting'>();
+  const trend = recordedTrend(path`flows/${name}`, ['received', 'sent'], ['waiting']);
   const flow = load(async (signal) => {
     const details = await api.get<Details>(path`flows/${name}`, {}, signal);
     const { status, nodes, unanswered } = details;

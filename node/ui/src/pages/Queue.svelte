@@ -1,7 +1,7 @@
 <script lang="ts">
   import { api, path } from '../lib/api';
   import TrendCharts from '../lib/chart/TrendCharts.svelte';
-  import { Trend } from '../lib/chart/trend.svelte';
+  import { recordedTrend } from '../lib/chart/recorded';
   import { bytes, number } from '../lib/format';
   import { href } from '../lib/href';
   import { language } from '../lib/i18n/index.svelte';
@@ -20,7 +20,7 @@
   const t = $derived(language.texts.queues);
   const shared = $derived(language.texts.streams);
   const name = route.parts[1] ?? '';
-  const trend = new Trend<'enqueued' | 'acknowledged' | 'jobs' | 'dead_letters'>();
+  const trend = recordedTrend(path`queues/${name}`, ['enqueued', 'acknowledged'], ['jobs', 'dead_letters']);
   const queue = load(async (signal) => {
     const info = await api.get<QueueInfo>(path`queues/${name}`, {}, signal);
     const { enqueued, acknowledged, jobs, dead_letters } = info;

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { api, path } from '../lib/api';
   import TrendCharts from '../lib/chart/TrendCharts.svelte';
-  import { Trend } from '../lib/chart/trend.svelte';
+  import { recordedTrend } from '../lib/chart/recorded';
   import { bytes, none, number } from '../lib/format';
   import { href } from '../lib/href';
   import { language } from '../lib/i18n/index.svelte';
@@ -18,10 +18,10 @@
 
   const t = $derived(language.texts.streams);
   const name = route.parts[1] ?? '';
-  const trend = new Trend<'appended' | 'messages'>();
+  const trend = recordedTrend(path`streams/${name}`, ['next_offset'], ['messages']);
   const stream = load(async (signal) => {
     const info = await api.get<StreamInfo>(path`streams/${name}`, {}, signal);
-    trend.add({ counters: { appended: info.next_offset }, gauges: { messages: info.messages } });
+    trend.add({ counters: { next_offset: info.next_offset }, gauges: { messages: info.messages } });
     return info;
   }, 2000);
   const browsing = $derived(session.may('operator') && route.query.get('tab') === 'messages');
@@ -94,7 +94,7 @@
         </div>
         <TrendCharts
           {trend}
-          rates={[{ label: t.appended, metric: 'appended' }]}
+          rates={[{ label: t.appended, metric: 'next_offset' }]}
           depths={[{ label: t.messages, metric: 'messages' }]}
         />
         <Readers {name} />

@@ -56,6 +56,7 @@ export const routes = {
     next: null,
     unanswered: [],
   }),
+  'GET /api/v1/flows/:name/history': () => ({ samples: [], unanswered: [] }),
   'GET /api/v1/flows/:name': ({ parts }) => details(named(parts.name)),
   'PUT /api/v1/flows/:name': ({ parts, body }) => {
     add(parts.name, body, fine);

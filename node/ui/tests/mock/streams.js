@@ -45,7 +45,14 @@ const jobs = [
   ...{ job_id, key: 'resize', bytes: 16, enqueued_ms: 1.79e12, age_ms: 912_000, expires_in_ms: null },
 }));
 
+const history = (values) => ({
+  samples: [30, 20, 10].map((ago) => ({ at_ms: Date.now() - ago * 1000, values, nodes: [] })),
+  unanswered: [],
+});
+
 export const routes = {
+  'GET /api/v1/streams/:name/history': () => history(stream),
+  'GET /api/v1/queues/:name/history': () => history(queue),
   'GET /api/v1/streams': () => ({ streams: empty ? [] : [stream] }),
   'GET /api/v1/streams/:name': () => stream,
   'GET /api/v1/streams/:name/readers': () => ({ readers, total: 1200, unanswered: ['n3'] }),

@@ -1,7 +1,7 @@
 import { LIVE_S, RATE_WINDOW_S, type Point } from './points';
 
 /** A longer pause between samples is a gap in the lines. */
-const GAP_MS = 15_000;
+const GAP_MS = 25_000;
 /** A reload right after a poll is too short an interval for a rate. */
 const INTERVAL_MIN_MS = 1000;
 
@@ -15,11 +15,20 @@ export interface Sample<M extends string> {
   partial?: boolean;
 }
 
-/** The last `LIVE_S` seconds of a polled resource. Nodes keep no history per queue, stream or flow. */
+/** The last `LIVE_S` seconds of a polled resource. */
 export class Trend<M extends string> {
   points = $state.raw<Point<M>[]>([]);
   /** Consecutive comparable samples, oldest first. */
   #window: (Sample<M> & { at_ms: number })[] = [];
+
+  /** Prepends recorded samples, oldest first. They may arrive after the first polls. */
+  seed(samples: (Sample<M> & { at_ms: number })[]): void {
+    const polled = this.#window;
+    const untilMs = polled[0]?.at_ms ?? Date.now();
+    [this.points, this.#window] = [[], []];
+    for (const sample of [...samples.filter(({ at_ms }) => at_ms < untilMs), ...polled])
+      this.add(sample, sample.at_ms);
+  }
 
   add(sample: Sample<M>, at_ms = Date.now()): void {
     const points = this.points.filter((point) => point.at_ms < at_ms && point.at_ms >= at_ms - LIVE_S * 1000);

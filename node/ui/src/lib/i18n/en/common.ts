@@ -63,7 +63,6 @@ export default {
   trend: {
     rate: 'Rate per second',
     depth: 'Depth',
-    range:
-      'The charts show up to 5 minutes, recorded while this page is open. Rates are 10-second moving averages.',
+    range: 'Last 5 minutes. Rates are 10-second moving averages.',
   },
 };

@@ -57,7 +57,7 @@ const texts: typeof en = {
   trend: {
     rate: '每秒速率',
     depth: '深度',
-    range: '图表在本页打开期间记录，最多显示 5 分钟。速率为 10 秒移动平均值。',
+    range: '最近 5 分钟。速率为 10 秒移动平均值。',
   },
 };
 export default texts;
