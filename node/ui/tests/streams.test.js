@@ -174,6 +174,8 @@ test('a stream and a queue are created, used and removed', async () => {
     workers.push(await silent(other, id, '$queue/billing'));
     await page.getByRole('row', { name: `${id} ${other.name} 1 0` }).waitFor();
   }
+  await follow('Jobs');
+  await page.getByRole('cell', { name: `biller-2 ${other.name} · due in` }).waitFor();
   await follow('Dead letters');
   await see('No dead letters');
   workers[0].destroy();

@@ -40,6 +40,13 @@ const letters = [
 const jobs = [
   { topic: 'jobs/resize', state: 'retrying', attempts: 2, last_failure: { reason: 'failed', detail: long } },
   { topic: long, state: 'blocked', attempts: 0, last_failure: null },
+  {
+    topic: 'jobs/crop',
+    state: 'in_flight',
+    attempts: 1,
+    last_failure: null,
+    worker: { client_id: 'resize-2', node: 'n2', deadline_in_ms: 42_000 },
+  },
 ].map((job, job_id) => ({
   ...job,
   ...{ job_id, key: 'resize', bytes: 16, enqueued_ms: 1.79e12, age_ms: 912_000, expires_in_ms: null },

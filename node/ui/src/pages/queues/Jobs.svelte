@@ -5,6 +5,7 @@
   import { paged } from '../../lib/paged.svelte';
   import { short, visible } from '../../lib/payload';
   import { Button, Dialog, Empty, Listed, Panel, Table } from '../../lib/ui';
+  import Id from '../clients/Id.svelte';
   import { age } from '../streams/amounts';
   import JobMessage from './JobMessage.svelte';
   import { failureText } from './failure';
@@ -25,6 +26,7 @@
   }
   const stateOf = (job: Job) => t.states[job.state] ?? job.state;
   const lastFailure = (job: Job) => (job.last_failure ? failureText(job.last_failure) : none);
+  const deadline = (inMs: number) => (inMs > 0 ? t.dueIn(age(inMs)) : t.overdue);
   function expiry({ expires_in_ms }: Job) {
     if (expires_in_ms === null) return none;
     return expires_in_ms === 0 ? t.reasons.expired : age(expires_in_ms);
@@ -40,6 +42,7 @@
         columns={[
           { title: words.topic },
           { title: t.state },
+          { title: t.worker },
           { title: t.key, wide: true },
           { title: t.lastFailure },
           { title: t.attempts, number: true },
@@ -53,6 +56,12 @@
         {#snippet row(job: Job)}
           <td class="mono" title={visible(job.topic)}>{short(job.topic)}</td>
           <td>{stateOf(job)}</td>
+          <td>
+            {#if job.worker}
+              <Id id={job.worker.client_id} />
+              <span class="soft">{job.worker.node} · {deadline(job.worker.deadline_in_ms)}</span>
+            {:else}{none}{/if}
+          </td>
           <td class="mono wide">{short(job.key ?? none, 32)}</td>
           <td>{short(lastFailure(job))}</td>
           <td class="number">{number(job.attempts)}</td>

@@ -51,6 +51,8 @@ export interface Job {
   enqueued_ms: number;
   age_ms: number;
   expires_in_ms: number | null;
+  /** Present while the job is in flight, if its worker's node responds. */
+  worker?: { client_id: string; node: string; deadline_in_ms: number };
 }
 
 export interface DeadLetter extends Failure {

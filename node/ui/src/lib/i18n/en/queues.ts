@@ -40,6 +40,8 @@ export default {
     retrying: 'Retrying',
     exhausted: 'Out of attempts',
   },
+  worker: 'Worker',
+  dueIn: (time: string) => `due in ${time}`,
   key: 'Key',
   lastFailure: 'Last failure',
   age: 'Age',

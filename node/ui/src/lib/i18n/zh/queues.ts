@@ -42,6 +42,8 @@ const texts: typeof en = {
     retrying: '等待重试',
     exhausted: '尝试次数已用尽',
   },
+  worker: '消费者',
+  dueIn: (time) => `${time}后超时`,
   key: '键',
   lastFailure: '最近一次失败',
   age: '入队时长',
