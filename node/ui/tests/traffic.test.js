@@ -175,7 +175,13 @@ describe('live traffic', () => {
   });
 
   test('refuses filters that would take messages from consumers', async () => {
-    for (const filter of ['$share/workers/#', '$queue/jobs', '$stream/chat']) {
+    for (const filter of [
+      '$share/workers/#',
+      '$queue/jobs',
+      '$worker/jobs/#',
+      '$stream/chat',
+      '$reader/chat/#',
+    ]) {
       await page.getByLabel('Topics to watch').fill(filter);
       await press('Watch');
       await see('Use a plain topic filter');

@@ -13,7 +13,8 @@ export const BYTES_PER_S_MAX = 8 * 1024 * 1024;
 const HIDDEN_TIMEOUT_MS = 5 * 60_000;
 
 /** Subscribing to these would take messages from their consumers, or replay old ones. */
-export const isConsuming = (filter: string): boolean => /^\$(share|queue|stream|flow)\//.test(filter);
+export const isConsuming = (filter: string): boolean =>
+  /^\$(share|queue|worker|stream|reader|flow)\//.test(filter);
 
 function asLevel({ topic, children }: TopicTraffic): Level {
   const level = topic.slice(topic.lastIndexOf('/') + 1);
