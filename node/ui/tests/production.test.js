@@ -1,5 +1,6 @@
 // A node that requires authentication, restricts client IDs, and has an ACL and API keys.
 import assert from 'node:assert/strict';
+import { get } from 'node:http';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { end, open } from './browser.js';
@@ -159,6 +160,81 @@ describe('a production configuration', () => {
     await visit('access/groups');
     await page.getByLabel('Jump to name').fill('room-17');
     await page.locator('tbody tr').first().getByText('room-17').waitFor();
+  });
+
+  test('an admin watches without MQTT credentials, and an operator is asked for them', async () => {
+    await visit('messages', await addKey('watching-operator', 'operator'));
+    await press('Watch');
+    await page.getByLabel('Username').waitFor();
+    await press('Sign out');
+    await page.getByLabel('API key').fill(root);
+    await press('Sign in');
+    await press('Watch');
+    await until('clients?search=page-', ({ clients }) => clients[0]?.subscriptions === 1);
+    await call('POST', 'publish', { topic: 'private', payload: 'outside the ACL', qos: 1 });
+    await page.getByText('outside the ACL').waitFor();
+  });
+
+  const watchProtocols = (key) => [
+    'mqtt',
+    key ? `rookery.watch.${Buffer.from(key).toString('base64url')}` : 'rookery.watch',
+  ];
+
+  test('a watch requires the key of a cluster admin', async () => {
+    const status = (key) =>
+      new Promise((resolve, reject) => {
+        const headers = {
+          connection: 'Upgrade',
+          upgrade: 'websocket',
+          'sec-websocket-version': '13',
+          'sec-websocket-key': Buffer.alloc(16).toString('base64'),
+          'sec-websocket-protocol': watchProtocols(key).join(', '),
+        };
+        const done = ({ statusCode, socket }) => {
+          resolve(statusCode);
+          socket.destroy();
+        };
+        get(`${node.url}mqtt`, { headers }, done).on('upgrade', done).on('error', reject);
+      });
+    await call('PUT', 'tenants/acme', {});
+    const keys = [root, await addKey('op', 'operator'), await addKey('own', 'admin', 'acme'), 'wrong', null];
+    assert.deepEqual(await Promise.all(keys.map(status)), [101, 403, 403, 401, 401]);
+  });
+
+  // On a bare WebSocket, because the dashboard never publishes on a watch, and closes it when it is signed out.
+  test('a watch cannot publish, and ends with its key', { timeout: 60_000 }, async () => {
+    ({ page, close } = await open(node.url));
+    const socket = await page.evaluateHandle(
+      async (protocols) => {
+        const socket = new WebSocket(`ws://${location.host}/mqtt`, protocols);
+        await new Promise((onopen, onerror) =>
+          Object.assign(socket, { onopen, onerror, binaryType: 'arraybuffer' }),
+        );
+        return socket;
+      },
+      watchProtocols(await addKey('temporary', 'admin')),
+    );
+    const exchange = (type, body) =>
+      socket.evaluate(
+        (socket, packet) => {
+          socket.send(new Uint8Array(packet));
+          return new Promise(
+            (resolve) => (socket.onmessage = ({ data }) => resolve([...new Uint8Array(data)])),
+          );
+        },
+        [type, body.length, ...Buffer.from(body)],
+      );
+    const connack = await exchange(0x10, '\0\x04MQTT\x05\x02\0\0\0\0\x06page-1');
+    // The ACL allows every user this topic.
+    const puback = await exchange(0x32, '\0\x05own/a\0\x01\0');
+    assert.deepEqual([connack[3], puback[0], puback[4]], [0, 0x40, 0x87]);
+    assert.deepEqual(await exchange(0xc0, ''), [0xd0, 0]);
+    await call('DELETE', 'apikeys/temporary');
+    await socket.evaluate(
+      (socket) =>
+        socket.readyState === socket.CLOSED || new Promise((resolve) => (socket.onclose = () => resolve())),
+    );
+    await until('clients?search=page-', ({ clients }) => clients.length === 0);
   });
 
   test('charts open with history', async () => {

@@ -189,10 +189,10 @@ describe('live traffic', () => {
     }
   });
 
-  test('asks for credentials, obeys the ACL, and fails over', async () => {
+  test('obeys the ACL of the given credentials, and fails over', async () => {
     cli('users add ann', 'secret');
     cli('rules add allow user ann subscribe open/#');
-    await press('Watch');
+    await page.getByText('MQTT credentials', { exact: true }).click();
     await page.getByLabel('Username').fill('ann');
     await page.getByLabel('Password').fill('secret');
     await press('Watch');

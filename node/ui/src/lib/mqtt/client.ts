@@ -84,8 +84,13 @@ export class Client {
   ) {}
 
   /** Resolves when the client is logged in. */
-  static open(url: string, login: Login, handlers: Handlers): { client: Client; ready: Promise<ConnAck> } {
-    const socket = new WebSocket(url, 'mqtt');
+  static open(
+    url: string,
+    login: Login,
+    handlers: Handlers,
+    subprotocols: string[] = [],
+  ): { client: Client; ready: Promise<ConnAck> } {
+    const socket = new WebSocket(url, ['mqtt', ...subprotocols]);
     socket.binaryType = 'arraybuffer';
     const client = new Client(socket, handlers);
     const ready = new Promise<ConnAck>((resolve, reject) => {

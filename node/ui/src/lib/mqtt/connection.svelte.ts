@@ -1,5 +1,5 @@
 import { connection } from '../api';
-import { Client, MqttError, addressBelow } from './client';
+import { Client, MqttError, addressBelow, type Handlers } from './client';
 import type { Ack, Message, Received, Subscription } from './packets';
 
 const RETRY_MS = 1000;
@@ -39,10 +39,16 @@ export abstract class MqttConnection {
       keepAliveS: KEEP_ALIVE_S,
       sessionExpiryS: this.keepSession ? SESSION_S : 0,
     };
-    const { client, ready } = Client.open(addressBelow(connection.base), login, {
+    const handlers: Handlers = {
       message: (message) => this.receive(message),
       closed: (why) => this.#closed(client, why),
-    });
+    };
+    const { client, ready } = Client.open(
+      addressBelow(connection.base),
+      login,
+      handlers,
+      this.subprotocols(),
+    );
     this.#client = client;
     const ack = await ready.catch(() => null);
     // `closed` has the reason.
@@ -86,6 +92,11 @@ export abstract class MqttConnection {
   }
 
   protected abstract receive(message: Received): void;
+
+  /** WebSocket subprotocols to offer besides `mqtt`. */
+  protected subprotocols(): string[] {
+    return [];
+  }
 
   protected reconnecting(): void {}
 

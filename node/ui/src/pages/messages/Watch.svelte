@@ -2,6 +2,7 @@
   import { onDestroy } from 'svelte';
   import { bytes, number } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
+  import { session } from '../../lib/session.svelte';
   import { Badge, Button, Input, Panel } from '../../lib/ui';
   import MqttFailure from './MqttFailure.svelte';
   import { tester } from './tester.svelte';
@@ -68,7 +69,9 @@
           <Input label={t.username} bind:value={tester.username} />
           <Input label={t.password} type="password" bind:value={tester.password} />
         </div>
-        <p class="soft">{t.loginHint} {t.live.aclHint}</p>
+        <p class="soft">
+          {session.mayInCluster('admin') ? t.live.adminHint : `${t.loginHint} ${t.live.aclHint}`}
+        </p>
       </details>
     {/if}
   </form>
@@ -77,5 +80,8 @@
 <style>
   form {
     gap: 0.5rem;
+  }
+  .pair {
+    margin-bottom: 0.25rem;
   }
 </style>

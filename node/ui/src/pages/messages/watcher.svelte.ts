@@ -1,6 +1,7 @@
-import { api, path } from '../../lib/api';
+import { api, connection, path } from '../../lib/api';
 import { MqttConnection } from '../../lib/mqtt/connection.svelte';
 import type { Received } from '../../lib/mqtt/packets';
+import { session } from '../../lib/session.svelte';
 import type { Value } from './recent';
 import { newId, tester } from './tester.svelte';
 import { Traffic, type TopicTraffic } from './traffic';
@@ -21,7 +22,7 @@ function asLevel({ topic, children }: TopicTraffic): Level {
   return { level, topic, retained: false, subscribed: false, more: children.size > 0 };
 }
 
-/** Feeds the topic tree from a QoS 0 subscription, so the ACL applies and no publisher waits for the browser. */
+/** Feeds the topic tree from a QoS 0 subscription, so no publisher waits for the browser. */
 class Watcher extends MqttConnection {
   /** Why the watch stopped by itself. */
   halted = $state<'overload' | 'hidden' | null>(null);
@@ -48,6 +49,14 @@ class Watcher extends MqttConnection {
     this.#visibleAtMs = performance.now();
     this.#timer = setInterval(() => this.#refresh(), REFRESH_INTERVAL_MS);
     void this.connect();
+  }
+
+  override async connect(): Promise<void> {
+    const id = this.clientId;
+    this.state = 'connecting';
+    // The node ends an administrator's watch when its token expires.
+    await connection.refresh();
+    if (id === this.clientId && this.state === 'connecting') await super.connect();
   }
 
   /** Keeps the last values. */
@@ -86,6 +95,14 @@ class Watcher extends MqttConnection {
   search(word: string): Level[] {
     const levels = [...this.view.traffic.levels.values()];
     return levels.filter(({ topic, last }) => last && topic.includes(word)).map(asLevel);
+  }
+
+  /** Browsers cannot set headers on a WebSocket, so an administrator's token travels as a subprotocol. */
+  protected override subprotocols(): string[] {
+    if (this.username || this.password || !session.mayInCluster('admin')) return [];
+    if (!connection.key) return ['rookery.watch'];
+    const token = btoa(connection.key).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+    return [`rookery.watch.${token}`];
   }
 
   protected override receive({ topic, payload }: Received): void {

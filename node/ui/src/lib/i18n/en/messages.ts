@@ -153,6 +153,7 @@ export default {
     start: 'Watch',
     stop: 'Stop',
     credentials: 'MQTT credentials',
+    adminHint: 'An admin needs none. Enter them to watch as that user, subject to the ACL.',
     aclHint: 'The ACL must allow subscribing to the whole filter.',
     consuming: 'Use a plain topic filter. This one would consume or replay messages.',
     topics: (count: string) => (count === '1' ? '1 topic' : `${count} topics`),
