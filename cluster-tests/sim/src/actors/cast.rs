@@ -132,6 +132,8 @@ pub const FLOODING_PUBLISHER: &str = "pub-h";
 pub const FLOOD_FILTER: &str = "h/#";
 /// A persistent session whose client is offline most of the time.
 pub const HOARDER: &str = "hoarder";
+/// Like [`HOARDER`], with which it shares its stored messages, but it is owed none: an operator purges its queue.
+pub const PURGED: &str = "purged";
 
 /// The start of the client ids of devices, and how many devices start at a time.
 pub const DEVICE_PREFIX: &str = "device-";

@@ -3,13 +3,15 @@
 use std::io;
 use std::time::Duration;
 
+use axum::http::Method;
 use tokio::time::Instant;
 
-use super::cast::FLOOD_FILTER;
+use super::cast::{FLOOD_FILTER, PURGED};
 use super::receiver::Receiver;
 use super::{Phase, Stage};
 use crate::client::{Client, Parting};
 use crate::history::Event;
+use crate::http::Call;
 use cluster_tests::mqtt::{self, Options, Packet, Props, Version};
 
 /// Runs until the scenario is over.
@@ -19,7 +21,7 @@ pub async fn run(name: &'static str, mut stage: Stage) -> turmoil::Result {
     loop {
         let node = stage.any_node();
         if let Some(mut client) = Client::connect(name, node, &options, None, &stage).await {
-            let how = attend(&mut client, &mut subscribed, &mut stage).await;
+            let how = attend(name, &mut client, &mut subscribed, &mut stage).await;
             client.end(how).await;
         }
         let until = Instant::now() + Duration::from_millis(stage.rng.between(1_000, 8_000));
@@ -30,7 +32,22 @@ pub async fn run(name: &'static str, mut stage: Stage) -> turmoil::Result {
     }
 }
 
-async fn attend(client: &mut Client, subscribed: &mut bool, stage: &mut Stage) -> io::Result<Parting> {
+/// An operator who purges the queue of [`PURGED`], whether it is connected or not.
+pub async fn purge(mut stage: Stage) -> turmoil::Result {
+    stage.begin().await;
+    while stage.phases.now() == Phase::Faults {
+        stage.administer(Call::new(Method::DELETE, &format!("clients/{PURGED}/queue"))).await;
+        stage.pause_during_faults(200, 3_000).await;
+    }
+    Ok(())
+}
+
+async fn attend(
+    name: &str,
+    client: &mut Client,
+    subscribed: &mut bool,
+    stage: &mut Stage,
+) -> io::Result<Parting> {
     let mut receiver = Receiver::default();
     if !*subscribed {
         client.send(&mqtt::subscribe(Version::V5, 1, &[(FLOOD_FILTER, 1)], &Props::default())).await?;
@@ -45,7 +62,9 @@ async fn attend(client: &mut Client, subscribed: &mut bool, stage: &mut Stage) -
             None => {}
             Some(Packet::SubAck { codes, .. }) if codes == [1] => {
                 *subscribed = true;
-                client.note(Event::Subscribed { filter: FLOOD_FILTER });
+                if name != PURGED {
+                    client.note(Event::Subscribed { filter: FLOOD_FILTER });
+                }
             }
             Some(Packet::Publish(message)) => receiver.take(client, message).await?,
             Some(other) => return Err(io::Error::other(format!("unexpected packet: {other:?}"))),

@@ -1,4 +1,4 @@
-//! An operator who changes the passwords of replicated users, removes them and bans them, and clients that log in with
+//! An operator who changes or rotates the passwords of replicated users, removes them and bans them, and clients that log in with
 //! the current password or the previous one, on any node.
 
 use std::cell::Cell;
@@ -41,8 +41,8 @@ impl Password {
         GeneratedPassword::restore(&text).expect("a well-formed password")
     }
 
-    fn set(self) -> Call {
-        let body = json!({ "password_hash": self.secret().hash().expose() });
+    fn set(self, grace_s: Option<u64>) -> Call {
+        let body = json!({ "password_hash": self.secret().hash().expose(), "grace_s": grace_s });
         Call::new(Method::PUT, &format!("users/{}", self.user_name())).json(body)
     }
 }
@@ -66,7 +66,7 @@ async fn operate(known: Rc<Known>, mut stage: Stage) -> turmoil::Result {
     while stage.phases.now() == Phase::Faults {
         user += 1;
         let first = Password { user, version: 0 };
-        let mut next = stage.administer(first.set()).await.map(|_| first);
+        let mut next = stage.administer(first.set(None)).await.map(|_| first);
         while let Some(password) = next {
             stage.history.world(Event::Granted(password.credential()));
             known.current.set(Some(password));
@@ -81,10 +81,16 @@ async fn operate(known: Rc<Known>, mut stage: Stage) -> turmoil::Result {
 async fn revoke(password: Password, known: &Known, stage: &mut Stage) -> Option<Password> {
     let name = password.user_name();
     let changed = Password { version: password.version + 1, ..password };
-    let (call, next) = match stage.rng.between(0, 4) {
+    let (call, next) = match stage.rng.between(0, 5) {
         0 => (Call::new(Method::DELETE, &format!("users/{name}")), None),
         1 => (Call::new(Method::PUT, &format!("bans/user/{name}")).json(json!({})), None),
-        _ => (changed.set(), Some(changed)),
+        2 => {
+            // Clients keep using the old password, which stays granted until the grace period is cut short.
+            stage.administer(changed.set(Some(30 * 86_400))).await?;
+            stage.pause_during_faults(300, 2_000).await;
+            (changed.set(Some(0)), Some(changed))
+        }
+        _ => (changed.set(None), Some(changed)),
     };
     stage.history.world(Event::Revoking(password.credential()));
     stage.administer(call).await?;

@@ -374,6 +374,10 @@ impl Cast {
         if scenario.api_keys {
             actors.extend(api_callers::clients(scenario.sinks.is_some(), &mut stage));
         }
+        if scenario.flood && scenario.api_keys {
+            actors.push(Box::pin(hoarder::run(cast::PURGED, stage())));
+            actors.push(Box::pin(hoarder::purge(stage())));
+        }
         if scenario.impairments {
             actors.extend(prober::clients(&mut stage));
         }

@@ -91,7 +91,7 @@ const DIMENSIONS: &[Dimension] = &[
     Dimension::new(
         "api",
         12,
-        &["none", "publish", "clients", "subscriptions", "retained", "users", "bans", "rules"],
+        &["none", "publish", "clients", "subscriptions", "retained", "users", "bans", "rules", "events"],
     ),
     // These apply to the whole workload if any crowd has them.
     Dimension::new("tenant", 15, &["no", "yes"]),
