@@ -58,6 +58,18 @@ fn a_file_that_would_lock_out_clients_is_refused_with_an_alarm() {
     fs::write(cluster.path().join(CRL_FILE), ca.revoke(&[])).expect("written");
     assert_eq!(reload(&cluster).0, 200);
     await_alarm(&cluster, "certificate_refused", false);
+
+    let second = Authority::new("second");
+    let both = ca.revoke(&[]) + &second.revoke(&[]);
+    for (cas, lists, is_accepted) in [
+        (ca.pem() + &second.pem(), both.clone(), true),
+        (ca.pem() + &second.pem(), second.revoke(&[]), false),
+        (valid().cert, both, false),
+    ] {
+        fs::write(cluster.ca_file(), cas).expect("written");
+        fs::write(cluster.path().join(CRL_FILE), lists).expect("written");
+        assert_eq!(reload(&cluster).0 == 200, is_accepted);
+    }
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub(super) struct Inventory {
     pub items: Vec<Validity>,
     /// Why the revocation lists do not fit the CAs.
     crl_mismatch: Option<String>,
+    /// What a successor must keep: the key of a file, the error without it, and whether it is there.
+    traits: Vec<(&'static str, String, bool)>,
 }
 
 fn parse<'a>(all: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {
@@ -53,6 +55,22 @@ impl Inventory {
     }
 
     pub fn add_chain(&mut self, key: &'static str, chain: &[CertificateDer<'_>]) {
+        if let Some(leaf) = parse(chain).next() {
+            let is_for_servers = leaf
+                .extended_key_usage()
+                .ok()
+                .flatten()
+                .is_none_or(|usage| usage.value.server_auth || usage.value.any);
+            let has_hosts = leaf.subject_alternative_name().is_ok_and(|names| names.is_some());
+            self.traits.push((
+                key,
+                "it is not a server certificate with a subjectAltName".to_owned(),
+                is_for_servers && has_hosts,
+            ));
+            let has_issuer = parse(chain)
+                .any(|other| other.subject() == leaf.issuer() && other.subject() != other.issuer());
+            self.traits.push((key, format!("the intermediate {} is missing", leaf.issuer()), has_issuer));
+        }
         for (index, certificate) in parse(chain).enumerate() {
             self.add(key, if index == 0 { Role::Certificate } else { Role::Intermediate }, &certificate);
         }
@@ -61,8 +79,17 @@ impl Inventory {
     pub fn add_trust(&mut self, cas: &[CertificateDer<'_>], lists: &[CertificateRevocationListDer<'_>]) {
         let cas: Vec<_> = parse(cas).collect();
         cas.iter().for_each(|ca| self.add("ca_file", Role::ClientCa, ca));
+        // A self-signed client certificate can be its own trust anchor.
+        let has_ca = cas.iter().any(|ca| ca.is_ca() || ca.subject() == ca.issuer());
+        self.traits.push(("ca_file", "it contains no CA certificate".to_owned(), has_ca));
+        let lists: Vec<_> =
+            lists.iter().filter_map(|der| Some(CertificateRevocationList::from_der(der).ok()?.1)).collect();
+        for ca in &cas {
+            let is_covered = lists.is_empty() || lists.iter().any(|list| list.issuer() == ca.subject());
+            self.traits.push(("crl_file", format!("the list of {} is missing", ca.subject()), is_covered));
+        }
         let mut covers_a_ca = lists.is_empty();
-        for (_, list) in lists.iter().filter_map(|der| CertificateRevocationList::from_der(der).ok()) {
+        for list in &lists {
             let subject = list.issuer().to_string();
             // The list of an intermediate cannot be checked: only clients have its certificate.
             let mut issuers = cas.iter().filter(|ca| ca.subject() == list.issuer()).peekable();
@@ -113,6 +140,56 @@ impl Inventory {
 
     /// A defect in a file whose predecessor works. One that is broken already must not block a reload.
     pub fn regression(&self, previous: &Self, now_s: i64) -> Option<(&'static str, String)> {
-        self.defects(now_s).find(|(key, _)| previous.defects(now_s).all(|(broken, _)| broken != *key))
+        let defects =
+            self.defects(now_s).filter(|(key, _)| previous.defects(now_s).all(|(broken, _)| broken != *key));
+        let lost = self
+            .traits
+            .iter()
+            .filter(|(key, error, has)| !has && previous.traits.contains(&(key, error.clone(), true)));
+        defects.chain(lost.map(|(key, error, _)| (*key, error.clone()))).next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_chain_must_keep_its_intermediate_and_its_purpose() {
+        let key = || KeyPair::generate().expect("a key");
+        let ca = |name: &str| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params
+        };
+        let root = CertifiedIssuer::self_signed(ca("root"), key()).expect("a CA");
+        let middle = CertifiedIssuer::signed_by(ca("middle"), key(), &root).expect("a CA");
+        let leaf = |usage, by: &CertifiedIssuer<'_, KeyPair>| {
+            let mut params = CertificateParams::new(["n1".to_owned()]).expect("a name");
+            params.extended_key_usages = vec![usage];
+            params.signed_by(&key(), by).expect("a certificate").der().clone()
+        };
+        let of = |chain: &[CertificateDer<'_>]| {
+            let mut inventory = Inventory::default();
+            inventory.add_chain("cert_file", chain);
+            inventory
+        };
+        let server = |by| leaf(ExtendedKeyUsagePurpose::ServerAuth, by);
+        let previous = of(&[server(&middle), middle.der().clone(), root.der().clone()]);
+        for (chain, is_refused) in [
+            (vec![server(&middle), middle.der().clone()], false),
+            (vec![server(&root)], false),
+            (vec![server(&middle)], true),
+            (vec![leaf(ExtendedKeyUsagePurpose::ClientAuth, &root)], true),
+            (vec![root.der().clone()], true),
+        ] {
+            assert_eq!(of(&chain).regression(&previous, 1 << 30).is_some(), is_refused);
+            assert_eq!(of(&chain).regression(&of(&chain), 1 << 30), None);
+        }
     }
 }
