@@ -54,6 +54,7 @@ fn issued_and_renewed_certificates_pass_strict_verification() {
         "renew ca",
         "renew x",
         "device x --for 0s",
+        "device x --for 365",
     ] {
         run(dir, &format!("rookery tls {wrong}"), 2);
     }
@@ -90,4 +91,23 @@ fn a_listener_offers_rsa_only_to_clients_without_ecdsa() {
         let printed = run(&dir, &format!("{connect} {options}"), 0);
         assert!(printed.contains(&format!("Server public key is {bits} bit")), "{options}: {printed}");
     }
+}
+
+#[test]
+fn a_revoked_certificate_is_not_renewed_and_an_unsupported_ca_issues_nothing() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let dir = folder.path();
+    run(dir, "rookery tls init localhost", 0);
+    run(dir, "rookery tls device lost", 0);
+    fs::write(dir.join("ca.cnf"), "[ca]\ndefault_ca = own\n[own]\ndatabase = index\ndefault_md = sha256\n")
+        .expect("written");
+    fs::write(dir.join("index"), "").expect("written");
+    for action in ["-revoke lost.pem", "-gencrl -crldays 1 -out crl.pem"] {
+        run(dir, &format!("openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key {action}"), 0);
+    }
+    let printed = run(dir, "rookery tls renew lost server", 2);
+    assert!(printed.contains("it is revoked") && printed.contains("renewed: 1"), "{printed}");
+
+    run(dir, "openssl req -x509 -key ca.key -out ca.pem -subj /DC=com/DC=acme", 0);
+    assert!(run(dir, "rookery tls device d", 2).contains("repeats an attribute"));
 }

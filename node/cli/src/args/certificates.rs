@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::NodeArgs;
-use super::value::duration;
+use super::value::duration_with_unit;
 
 #[derive(Debug, Args)]
 pub struct IssueArgs {
@@ -14,7 +14,7 @@ pub struct IssueArgs {
     #[arg(long, default_value = ".")]
     pub dir: PathBuf,
     /// How long the certificate is valid. It never outlasts the CA.
-    #[arg(long = "for", value_name = "TIME", value_parser = duration, default_value = "365d")]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration_with_unit, default_value = "365d")]
     pub validity: Duration,
     /// Use RSA instead of ECDSA P-256, for older devices.
     #[arg(long)]
@@ -35,7 +35,7 @@ pub enum TlsCommand {
         #[command(flatten)]
         issue: IssueArgs,
         /// How long the CA is valid.
-        #[arg(long = "ca-for", value_name = "TIME", value_parser = duration, default_value = "3650d")]
+        #[arg(long = "ca-for", value_name = "TIME", value_parser = duration_with_unit, default_value = "3650d")]
         ca_validity: Duration,
     },
     /// Issue a server certificate.
@@ -72,7 +72,7 @@ pub enum TlsCommand {
         #[arg(long, default_value = ".")]
         dir: PathBuf,
         /// How long they are valid. Defaults to their previous validity.
-        #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+        #[arg(long = "for", value_name = "TIME", value_parser = duration_with_unit)]
         validity: Option<Duration>,
     },
     /// List the certificates in a directory, the first to expire first.

@@ -32,6 +32,14 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     number.checked_mul(unit_ms).map(Duration::from_millis).ok_or_else(wrong)
 }
 
+/// For periods that people count in days, where a bare number would be taken as seconds.
+pub(super) fn duration_with_unit(text: &str) -> Result<Duration, String> {
+    if text.ends_with(|c: char| c.is_ascii_digit()) {
+        return Err("add a unit, such as 30d or 12h".to_owned());
+    }
+    duration(text)
+}
+
 /// A limit; `None`: unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit(pub Option<u64>);

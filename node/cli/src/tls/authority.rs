@@ -9,7 +9,7 @@ use rcgen::{
 use time::OffsetDateTime;
 use util::env;
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::usage;
 use crate::exit::{Exit, Failure};
@@ -127,7 +127,23 @@ impl Authority {
         if expires <= now() {
             return Err(usage("the CA has expired: run `rookery tls init` in a new directory"));
         }
-        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate.as_raw().into(), key)?, expires })
+        let issuer = Issuer::from_ca_cert_der(&certificate.as_raw().into(), key)?;
+        // rcgen keeps one attribute of each type, and verifiers compare the names byte by byte.
+        let probe = CertificateParams::default().signed_by(issuer.key(), &issuer)?;
+        if !X509Certificate::from_der(probe.der())
+            .is_ok_and(|(_, probe)| probe.issuer().as_raw() == certificate.subject().as_raw())
+        {
+            return Err(usage(
+                "the subject of ca.pem repeats an attribute, which is not supported: issue with OpenSSL",
+            ));
+        }
+        if !certificate.key_usage().is_ok_and(|usage| usage.is_some()) {
+            out::say("warning: ca.pem has no keyUsage, so strict clients such as Python 3.13 reject it");
+        }
+        if certificate.subject() != certificate.issuer() {
+            out::say("warning: ca.pem is an intermediate: append it to each new certificate");
+        }
+        Ok(Self { issuer, expires })
     }
 
     pub fn key(&self) -> &KeyPair {

@@ -16,7 +16,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use util::{env, pem};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 use self::authority::{Authority, is_due, new_key, validity_of};
 use crate::args::{Format, IssueArgs, TlsCommand};
@@ -133,14 +133,19 @@ fn renew(dir: &Path, names: &[String], validity: Option<Duration>) -> Result<Vec
     let paths = if names.is_empty() { certificates_in(dir)? } else { named.collect() };
     let (mut renewed, mut errors) = (Vec::new(), Vec::new());
     with_certificate(&dir.join("ca.pem"), |issuer| {
+        let revoked = revoked_serials(dir, issuer)?;
         for path in paths {
             let result = with_certificate(&path, |old| {
                 let is_ours = !old.is_ca() && old.verify_signature(Some(issuer.public_key())).is_ok();
-                if names.is_empty() && !(is_ours && is_due(old)) {
+                let is_revoked = revoked.contains(old.raw_serial());
+                if names.is_empty() && !(is_ours && !is_revoked && is_due(old)) {
                     return Ok(());
                 }
                 if !is_ours {
                     return Err(at(&path)("not a node or device certificate of this CA"));
+                }
+                if is_revoked {
+                    return Err(at(&path)("it is revoked: issue a certificate with a new key"));
                 }
                 let new = ca.renew(old, validity.unwrap_or_else(|| validity_of(old))).map_err(at(&path))?;
                 replace_certificate(&path, &new).map_err(at(&path))?;
@@ -153,6 +158,21 @@ fn renew(dir: &Path, names: &[String], validity: Option<Duration>) -> Result<Vec
     })?;
     out::say(&format!("certificates renewed: {}", renewed.len()));
     if errors.is_empty() { Ok(renewed) } else { Err(usage(errors.join("\n"))) }
+}
+
+/// From the lists in the directory. A renewal has a new serial number, so it would undo a revocation.
+fn revoked_serials(dir: &Path, ca: &X509Certificate<'_>) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let mut serials = BTreeSet::new();
+    for path in files_in(dir, &["pem", "crl"])? {
+        let lists =
+            fs::read(&path).ok().and_then(|file| pem::revocation_lists(&file).ok()).unwrap_or_default();
+        for (_, list) in lists.iter().filter_map(|der| CertificateRevocationList::from_der(der).ok()) {
+            if list.issuer() == ca.subject() {
+                serials.extend(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()));
+            }
+        }
+    }
+    Ok(serials)
 }
 
 fn open_ca(dir: &Path) -> Result<Authority, Failure> {
@@ -174,16 +194,21 @@ fn with_certificate<T>(
 
 /// Reports the other `.pem` files, so that a damaged certificate does not expire unnoticed.
 fn certificates_in(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let mut paths = Vec::new();
-    for entry in fs::read_dir(dir).map_err(at(dir))? {
-        let path = entry.map_err(at(dir))?.path();
-        if path.extension().is_some_and(|extension| extension == "pem") {
-            match with_certificate(&path, |_| Ok(())) {
-                Ok(()) => paths.push(path),
-                Err(failure) => out::say(&format!("skipping {}", out::escaped(&failure.message))),
-            }
-        }
-    }
+    let mut paths = files_in(dir, &["pem"])?;
+    let report = |failure: &Failure| out::say(&format!("skipping {}", out::escaped(&failure.message)));
+    paths.retain(|path| with_certificate(path, |_| Ok(())).inspect_err(report).is_ok());
+    Ok(paths)
+}
+
+fn files_in(dir: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(dir).map_err(at(dir))?;
+    let mut paths = entries
+        .map(|entry| entry.map(|entry| entry.path()))
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(at(dir))?;
+    paths.retain(|path| {
+        path.extension().is_some_and(|extension| extensions.iter().any(|wanted| extension == *wanted))
+    });
     paths.sort();
     Ok(paths)
 }
