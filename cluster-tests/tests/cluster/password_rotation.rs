@@ -45,3 +45,16 @@ fn the_old_password_and_its_connections_last_until_the_grace_period_ends() {
         assert_refused(result, Version::V5, code);
     }
 }
+
+#[test]
+fn a_second_rotation_is_refused_and_setting_the_password_ends_the_first() {
+    let cluster = Cluster::start_with(1, "[auth]\nfailed_login_delay_ms = 0\nscram_iterations = 0\n");
+    let set = |body: &str| http::put(cluster.api(1), "/api/v1/users/ann", body).expect("a response").0;
+    let logs_in =
+        |password| connect(cluster.mqtt(1), &Options::v5(&fresh("c")).user("ann", password)).is_ok();
+    let rotate = |password| set(&format!(r#"{{"password": "{password}", "grace_s": 3600}}"#));
+    assert_eq!(["a", "b", "b", "c"].map(rotate), [200, 200, 200, 409]);
+    assert_eq!(["a", "b", "c"].map(logs_in), [true, true, false]);
+    assert_eq!(set(r#"{"password": "b"}"#), 200);
+    assert_eq!(["a", "b"].map(logs_in), [false, true]);
+}

@@ -19,6 +19,11 @@ pub struct User {
 }
 
 impl User {
+    /// Verifiers are salted, so they are compared only if there is no password hash.
+    pub fn has_same_password(&self, other: &Self) -> bool {
+        self.password == other.password && (self.password.is_some() || self.scram == other.scram)
+    }
+
     pub fn has_generated_password(&self) -> bool {
         self.password.as_ref().is_some_and(PasswordHash::is_generated)
     }

@@ -7,7 +7,7 @@ use auth::scram::{ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use state::limits::USERS_MAX;
 
-use super::value::{duration, number};
+use super::value::{duration, duration_with_unit, number};
 use super::{ApiArgs, QuotaArgs};
 
 #[derive(Debug, Subcommand)]
@@ -108,7 +108,7 @@ pub struct GenerateArgs {
     #[arg(long)]
     pub replace: bool,
     /// With --replace: keep the previous passwords valid for this long, and disconnect their clients only then.
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "replace")]
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit, requires = "replace")]
     pub grace: Option<Duration>,
     /// Also store SCRAM-SHA-256 verifiers, which take about a millisecond of CPU each.
     #[arg(long)]
@@ -139,7 +139,7 @@ pub enum UsersCommand {
         #[arg(long, value_name = "FILE|-", default_value = "-")]
         password_file: PathBuf,
         /// Keep the previous password valid for this long, and disconnect its clients only then.
-        #[arg(long, value_name = "TIME", value_parser = duration)]
+        #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
         grace: Option<Duration>,
         /// Also append this ACL rule, unless it already exists. Can be repeated.
         #[arg(long)]

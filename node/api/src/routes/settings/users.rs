@@ -82,9 +82,16 @@ pub async fn set(
         {
             verifiers = Verifiers { iterations, salt: salt.try_into().ok() };
         }
+        let current = before.clone().filter(|_| is_rotating(&member, &name));
         let mut wanted = env::blocking(move || change_of(stored, user, before.as_ref(), verifiers)).await?;
         if let (Some(grace_s), Change::SetUser { name, user }) = (grace_s, &wanted) {
             wanted = rotation(&member, [(name.clone(), user.clone())].into(), grace_s)?;
+        } else if let (Some(current), Change::SetUser { user, .. } | Change::RenewVerifier { user, .. }) =
+            (current, &wanted)
+            && current.has_same_password(user)
+        {
+            // Without a grace period, only this password may work afterwards.
+            wanted = rotation(&member, [(name.clone(), current)].into(), 0)?;
         }
         check_new_user(&member, &view, &name)?;
         change(&node, &caller, "user_set", wanted).await?;
@@ -94,18 +101,36 @@ pub async fn set(
     .await
 }
 
+fn is_rotating(member: &Member, name: &str) -> bool {
+    let now_ms = member.broker.clock().now_ms();
+    member
+        .broker
+        .state()
+        .settings()
+        .previous_credentials(name)
+        .is_some_and(|(_, until_ms)| now_ms < *until_ms)
+}
+
 /// The salt and iterations that a SCRAM client is sent, before the node can know which password it has.
 fn challenge_of(user: &User) -> Option<(Vec<u8>, u32)> {
     let verifier: Verifier = user.scram.as_ref()?.parse().ok()?;
     Some((verifier.salt().to_vec(), verifier.iterations()))
 }
 
-/// The change that rotates these users, unless it would lock out SCRAM clients during the grace period.
+/// The change that rotates these users, unless it would lock out clients during the grace period.
 pub(super) fn rotation(member: &Member, users: UserBatch, grace_s: u64) -> Result<Change, ApiError> {
     require_upgrade(member, state::Cluster::can_rotate_passwords, "a grace period")?;
     check_bounds("grace_s", &grace_s, &(0..=GRACE_MAX_S))?;
     for (name, user) in users.iter() {
-        let before = member.broker.state().settings().user(name).and_then(challenge_of);
+        let Some(current) = member.broker.state().settings().user(name).cloned() else { continue };
+        if grace_s > 0 && !current.has_same_password(user) && is_rotating(member, name) {
+            let what = format!(
+                "{name:?} already has two valid passwords: wait for its grace period to end, or revoke both by \
+                 omitting the grace period"
+            );
+            return Err(ApiError::new(ErrorKind::Conflict, what));
+        }
+        let before = challenge_of(&current);
         if before.zip(challenge_of(user)).is_some_and(|(before, new)| before != new) {
             return Err(ApiError::invalid(format!(
                 "the new SCRAM verifier of {name:?} needs the salt and iterations of the old one for both to work: \

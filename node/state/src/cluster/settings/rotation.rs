@@ -5,7 +5,7 @@ use std::sync::Arc;
 use auth::User;
 
 use super::Settings;
-use super::users::{UserBatch, credential_bytes, has_same_password};
+use super::users::{UserBatch, credential_bytes};
 use crate::cow::CowMap;
 use crate::cow_set::CowSet;
 use crate::limits::USERS_MAX;
@@ -59,7 +59,7 @@ impl Settings {
     pub(super) fn rotate_users(&mut self, users: &UserBatch, until_ms: u64) -> Result<(), Unchanged> {
         let previous_of = |(name, new): &(Arc<str>, User)| {
             let current = self.user(name)?;
-            if !has_same_password(current, new) {
+            if !current.has_same_password(new) {
                 return Some((Arc::clone(name), current.clone(), until_ms));
             }
             let (previous, end_ms) = self.previous_credentials(name)?;

@@ -24,11 +24,6 @@ pub(super) fn credential_bytes(user: &User) -> usize {
     heap::block(hash) + heap::block(user.scram.as_deref().map_or(0, str::len))
 }
 
-/// Verifiers are salted, so they are compared only if there is no password hash.
-pub(super) fn has_same_password(stored: &User, new: &User) -> bool {
-    stored.password == new.password && (new.password.is_some() || stored.scram == new.scram)
-}
-
 impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
@@ -57,7 +52,7 @@ impl Cluster {
 
 impl Settings {
     pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) {
-        if self.user(&name).is_some_and(|stored| !has_same_password(stored, &user)) {
+        if self.user(&name).is_some_and(|stored| !stored.has_same_password(&user)) {
             self.previous.remove(&name);
         }
         shape(&user).into_iter().for_each(|shape| self.shapes.add(shape));
@@ -126,7 +121,7 @@ impl Settings {
         }
         let mut changed = Vec::with_capacity(users.len());
         for (name, user) in users {
-            let is_repeated = self.user(name).is_some_and(|stored| has_same_password(stored, user));
+            let is_repeated = self.user(name).is_some_and(|stored| stored.has_same_password(user));
             if !is_repeated {
                 changed.push((Arc::clone(name), user.clone()));
             }
@@ -144,7 +139,7 @@ impl Settings {
     ) -> impl Iterator<Item = &'a Arc<str>> {
         let conflicts = users
             .iter()
-            .filter(|(name, user)| self.user(name).is_some_and(|stored| !has_same_password(stored, user)));
+            .filter(|(name, user)| self.user(name).is_some_and(|stored| !stored.has_same_password(user)));
         conflicts.map(|(name, _)| name)
     }
 
