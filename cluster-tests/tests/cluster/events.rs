@@ -74,7 +74,7 @@ fn an_acl_a_quota_and_an_expired_certificate_show_beside_a_noisy_device() {
             quiet.subscribe(&[("amid/noise", 1)]).expect("SUBACK");
         }
     }
-    let page = json!(events(&cluster, "limit=40")).to_string();
+    let page = json!(events(&cluster, "limit=100")[..40]).to_string();
     for subject in ["pump-7", "capped-1", "capped-2", "meter-3", "noisy-59"] {
         assert!(page.contains(subject), "{subject}: {page}");
     }

@@ -71,12 +71,16 @@ pub async fn list(
             "administrative events require the role admin outside tenants and, with an API key, a quorum",
         ));
     }
+    let is_filtered = query.kind.is_some() || query.search.as_ref().is_some_and(|words| !words.is_empty());
     let (names, question) =
         (Names::of_members(&member), Question::Events(Search { query, tenant, is_admin }));
     let (answers, failed) = ask::<(Vec<Hit>, bool)>(&node, &member, names.ids(), &question).await;
     let is_partial = answers.iter().any(|(_, (_, is_truncated))| *is_truncated);
-    let (hits, is_truncated) =
+    let (mut hits, is_truncated) =
         select(merge(answers.into_iter().flat_map(|(_, (hits, _))| hits).collect()), limit);
+    if is_filtered {
+        hits.sort_by_key(recency);
+    }
     let events = hits.into_iter().map(|hit| hit.event).collect();
     Ok(Json(EventList { events, truncated: is_partial || is_truncated, unanswered: names.of_all(failed) }))
 }
@@ -153,10 +157,13 @@ fn merge(mut hits: Vec<Hit>) -> Vec<Hit> {
     hits
 }
 
-/// The newest hits, such that one source cannot fill the result; and whether any were left out.
+fn recency(hit: &Hit) -> Reverse<(bool, u64)> {
+    Reverse((hit.event.active, hit.event.last_ms))
+}
+
+/// The newest hits, with each source's excess at the end; and whether any were left out.
 fn select(mut hits: Vec<Hit>, limit: usize) -> (Vec<Hit>, bool) {
     let (total, mut room) = (hits.len(), PageBudget::new(limit));
-    let recency = |hit: &Hit| Reverse((hit.event.active, hit.event.last_ms));
     hits.sort_by_key(recency);
     let mut counts = HashMap::<_, usize>::new();
     let (fair, excess): (Vec<_>, Vec<_>) = hits.into_iter().partition(|Hit { event, .. }| {
@@ -165,12 +172,11 @@ fn select(mut hits: Vec<Hit>, limit: usize) -> (Vec<Hit>, bool) {
         *count += 1;
         event.active || *count <= FAIR_SHARE
     });
-    let mut hits: Vec<_> = fair
+    let hits: Vec<_> = fair
         .into_iter()
         .chain(excess)
         .take_while(|hit| room.take(hit.event.texts().map(str::len).sum()))
         .collect();
-    hits.sort_by_key(recency);
     let is_truncated = hits.len() < total;
     (hits, is_truncated)
 }
