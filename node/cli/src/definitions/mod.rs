@@ -40,6 +40,13 @@ pub async fn export(args: ApiArgs, format: Format) -> Result<(), Failure> {
             out::say(&format!("note: users with generated passwords ({omitted}) are not exported"));
         }
     }
+    for (name, flow) in definitions.flows.iter().flatten() {
+        if flow.to.starts_with("http") && flow.to.contains('?') {
+            out::say(&format!(
+                "warning: flow {name:?} has a URL with a query: check it for tokens before you commit it"
+            ));
+        }
+    }
     definitions.tenant_acls.retain(|_, acl| !acl.rules.is_empty());
     let text = toml::to_string_pretty(&definitions).map_err(|error| {
         Failure::new(Exit::Error, format!("cannot write the definitions as TOML: {error}"))
