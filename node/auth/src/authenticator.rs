@@ -87,7 +87,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// An administrator whom the HTTP API has authenticated. It may subscribe to anything, and publish nothing.
+    /// A subscribe-only principal, for an administrator authenticated by the HTTP API.
     pub fn observer() -> Arc<Self> {
         let rule = |effect, actions| Rule::new(effect, actions, vec![TopicPattern::everything()]);
         let rules = Rules([rule(Effect::Allow, Actions::SUBSCRIBE), rule(Effect::Deny, Actions::ANY)].into());

@@ -117,7 +117,7 @@ pub struct Origin<'a> {
 pub struct EventLog {
     pub connections: ConnectionHistory,
     /// Anybody can cause these, so they cannot displace any others.
-    strangers: Mutex<Table>,
+    unauthenticated: Mutex<Table>,
     clients: Mutex<Table>,
     /// Alarms and administrative actions, which survive a restart.
     operations: Mutex<Table>,
@@ -131,7 +131,7 @@ impl EventLog {
         let Rejection { action, client, topic, reason } = rejection;
         let (reason, user, now_ms) = (reason.to_string(), origin.user.map(truncate), env::wall_ms());
         let (client, reason) = (truncate(client), truncate(&reason));
-        let table = if origin.is_admitted { &self.clients } else { &self.strangers };
+        let table = if origin.is_admitted { &self.clients } else { &self.unauthenticated };
         // Without an ID, only the address tells clients apart.
         let address = client.is_empty().then(origin.address);
         let key = self.hasher.hash_one((action, client, user, reason, address.as_deref().map(host_of)));
@@ -200,7 +200,7 @@ impl EventLog {
 
     /// Refusals, denials and tallies, in no particular order.
     pub fn rejections(&self) -> Vec<Arc<Event>> {
-        [&self.strangers, &self.clients].into_iter().flat_map(|table| table.lock().events()).collect()
+        [&self.unauthenticated, &self.clients].into_iter().flat_map(|table| table.lock().events()).collect()
     }
 
     /// What [`Self::record`] was given, in no particular order.
@@ -215,9 +215,10 @@ impl EventLog {
 
     pub(super) fn forget(&self, departed: &Departed) {
         // No `..`: see the tenant registry. The operations are the operator's.
-        let Self { connections, strangers, clients, operations: _, operations_version: _, hasher: _ } = self;
+        let Self { connections, unauthenticated, clients, operations: _, operations_version: _, hasher: _ } =
+            self;
         connections.forget(departed);
-        for table in [strangers, clients] {
+        for table in [unauthenticated, clients] {
             table.lock().remove_where(|event| departed.owns(&event.subject));
         }
     }
