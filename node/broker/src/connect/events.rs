@@ -18,7 +18,7 @@ use crate::node::LocalNode;
 use crate::observe::Observers;
 use crate::shared::SharedSubscriptions;
 
-/// Reports that clients connect and disconnect: to the client log, to flows, and on `$SYS`.
+/// Reports that clients connect and disconnect: to the event log, to flows, and on `$SYS`.
 pub(crate) struct ConnectionEvents {
     node: Arc<LocalNode>,
     observers: Arc<Observers>,
