@@ -3,6 +3,7 @@
 
 use accounting::{Category, Owner, Reservation};
 use mqtt::Publication;
+use util::heap;
 
 use crate::Conn;
 
@@ -25,7 +26,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 192;
 
 /// The memory that a buffer needs to own this message.
 pub fn held_bytes(publication: &Publication<'_>) -> usize {
-    publication.size_bytes() + MESSAGE_OVERHEAD_BYTES
+    heap::block(publication.size_bytes()) + MESSAGE_OVERHEAD_BYTES
 }
 
 impl Conn {

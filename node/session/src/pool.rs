@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 
+use util::heap;
+
 use crate::overhead;
 
 /// Buffers kept per thread: a message for many connections needs one for each.
@@ -28,15 +30,16 @@ pub fn take() -> Vec<u8> {
     POOL.with(|pool| {
         let mut pool = pool.borrow_mut();
         let buffer = pool.buffers.pop().unwrap_or_default();
-        pool.bytes -= buffer.capacity();
-        overhead::resize(buffer.capacity(), 0);
+        let capacity = heap::block(buffer.capacity());
+        pool.bytes -= capacity;
+        overhead::resize(capacity, 0);
         buffer
     })
 }
 
 /// Returns a buffer to the pool and discards its contents.
 pub fn give(mut buffer: Vec<u8>) {
-    let capacity = buffer.capacity();
+    let capacity = heap::block(buffer.capacity());
     if capacity == 0 {
         return;
     }

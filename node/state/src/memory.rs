@@ -76,9 +76,7 @@ pub fn stored_message_cost(message: &Publication<'_>) -> usize {
 
 /// An `Arc<Message>`.
 pub(crate) fn message_bytes(message: &Publication<'_>) -> usize {
-    let parts =
-        [message.topic.len(), message.payload.len(), message.properties.len(), message.publisher.len()];
-    heap::arc(size_of::<mqtt::Message>()) + parts.map(heap::block).iter().sum::<usize>()
+    heap::arc(size_of::<mqtt::Message>()) + heap::block(message.size_bytes())
 }
 
 /// The bytes that are charged to each user. A user without any has no entry.

@@ -6,7 +6,7 @@ pub const fn block(size: usize) -> usize {
     match size {
         0..=8 => size.next_multiple_of(8),
         9..=128 => size.next_multiple_of(16),
-        129..=16_384 => size.next_multiple_of(size.next_power_of_two() / 8),
+        129..=65_536 => size.next_multiple_of(size.next_power_of_two() / 8),
         _ => size.next_multiple_of(4096),
     }
 }
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn blocks_are_rounded_up_to_their_size_class() {
-        let sizes = [0, 1, 9, 48, 100, 129, 256, 257, 1_100, 65_000];
-        assert_eq!(sizes.map(block), [0, 8, 16, 48, 112, 160, 256, 320, 1_280, 65_536]);
+        let sizes = [0, 1, 9, 48, 100, 129, 256, 257, 1_100, 33_000, 66_000];
+        assert_eq!(sizes.map(block), [0, 8, 16, 48, 112, 160, 256, 320, 1_280, 40_960, 69_632]);
     }
 }

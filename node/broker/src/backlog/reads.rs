@@ -10,7 +10,7 @@ use accounting::{Category, Lane, Owner, ReadScheduler, ReadSlot, Reservation};
 use mqtt::Message;
 use state::{FeedId, Record, RecordSource as _};
 use tokio::runtime::{Builder, Runtime};
-use util::env;
+use util::{env, heap};
 
 use super::Backlogs;
 
@@ -27,7 +27,7 @@ static READ_POOL: LazyLock<Runtime> = LazyLock::new(|| {
 
 /// The memory of a message that was read from the store.
 pub(crate) fn footprint(message: &Message) -> u64 {
-    message.size_bytes() as u64 + RECORD_OVERHEAD_BYTES
+    heap::block(message.size_bytes()) as u64 + RECORD_OVERHEAD_BYTES
 }
 
 impl Backlogs {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use accounting::{Category, Priority};
 use mqtt::ReasonCode;
+use util::heap;
 
 use super::{Batch, Inbound, Phase};
 use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES};
@@ -65,7 +66,7 @@ impl Partial {
 
     fn charge(&mut self, conn: &Conn) -> &mut Charge {
         let charge = self.charge.get_or_insert_with(|| Box::new(Charge::new(conn, Category::Inbound)));
-        charge.reservation.resize(self.bytes.capacity() as u64);
+        charge.reservation.resize(heap::block(self.bytes.capacity()) as u64);
         charge
     }
 

@@ -7,6 +7,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use mqtt::Message;
 use parking_lot::Mutex;
+use util::heap;
 
 use super::payloads::shareable;
 use crate::record::is_expired;
@@ -26,6 +27,8 @@ const EXTRA_BYTES: u64 = 64;
 pub struct QueueMemory {
     messages: AtomicU64,
     held_bytes: AtomicU64,
+    /// The same, rounded up to the allocator's size classes.
+    block_bytes: AtomicU64,
     references: AtomicU64,
     /// A broadcast is held once, but has an entry in every queue.
     entry_bytes: AtomicU64,
@@ -54,7 +57,7 @@ impl QueueMemory {
 
     /// An estimate of all memory that the queues take.
     pub fn footprint_bytes(&self) -> u64 {
-        self.held_bytes()
+        self.block_bytes.load(Ordering::Relaxed)
             + self.messages() * MESSAGE_OVERHEAD
             + self.references() * REFERENCE_BYTES
             + self.entry_bytes.load(Ordering::Relaxed)
@@ -128,6 +131,7 @@ impl QueuedMessage {
             memory.messages.fetch_add(1, Ordering::Relaxed);
             if memory.is_only_holder(&body, 1) {
                 memory.held_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
+                memory.block_bytes.fetch_add(heap::block(size_bytes) as u64, Ordering::Relaxed);
             }
         } else {
             memory.references.fetch_add(1, Ordering::Relaxed);
@@ -182,6 +186,7 @@ impl Drop for QueuedMessage {
             self.memory.messages.fetch_sub(1, Ordering::Relaxed);
             if self.memory.is_only_holder(&self.body, -1) {
                 self.memory.held_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);
+                self.memory.block_bytes.fetch_sub(heap::block(self.size_bytes) as u64, Ordering::Relaxed);
             }
         } else {
             self.memory.references.fetch_sub(1, Ordering::Relaxed);

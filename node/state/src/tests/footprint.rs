@@ -125,6 +125,20 @@ fn clients_and_messages_are_counted_within_a_fifth() {
 }
 
 #[test]
+fn a_message_is_counted_exactly_at_any_size() {
+    for bytes in (0..70_000).step_by(101) {
+        let message = retained("site/1/state", &"x".repeat(bytes), 1);
+        let before = ALLOCATED.get();
+        let copy = message.borrow().to_message();
+        assert_eq!(
+            crate::memory::message_bytes(&copy.borrow()),
+            ALLOCATED.get().wrapping_sub(before),
+            "{bytes}"
+        );
+    }
+}
+
+#[test]
 fn message_ids_are_counted_within_a_fifth() {
     let measured = [(20, COUNT), (2_000, 2_000)].map(|(users, ids)| {
         measure(&format!("{users} users"), |rig| {
