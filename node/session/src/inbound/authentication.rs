@@ -207,10 +207,9 @@ impl Inbound {
                 let waited = AuthenticationWait { seen: authentication.seen, elapsed_ms };
                 let data = (!data.is_empty()).then(|| data.into());
                 let proof = authentication.method.clone().map(|method| Proof { method, data });
-                if proof.is_none()
-                    && let Some(rare) = &mut self.rare
-                {
-                    rare.authentication = None;
+                if proof.is_none() {
+                    // Only CONNECT has been processed, so it holds nothing else.
+                    self.rare = None;
                 }
                 conn.handshake().set_identity(principal, proof);
                 self.expire_after(valid_for_ms, now_ms);
