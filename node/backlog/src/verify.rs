@@ -11,6 +11,7 @@ use crate::MessageStore;
 use crate::disk::FileId;
 use crate::format::{self, FILE_HEADER, damaged};
 use crate::index::{BUCKET_LEN, FileInfo, Run};
+use crate::usage::Charge;
 
 /// The result of [`MessageStore::probe`].
 #[derive(Clone, Debug)]
@@ -177,6 +178,7 @@ impl MessageStore {
     pub fn scrub(&self, after: Option<FileId>) -> Option<FileId> {
         let later = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let (file, info) = self.files.lock().range(later).next().map(|(file, info)| (*file, *info))?;
+        let _memory = Charge::new(&self.usage.working, info.bytes);
         let checked = self.disk.read(file, 0, info.bytes as usize).and_then(|bytes| {
             if bytes.len() as u64 != info.bytes || !bytes.starts_with(&FILE_HEADER) {
                 return Err(damaged("its length or its header has changed"));

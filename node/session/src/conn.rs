@@ -20,6 +20,7 @@ use super::{
     Outstanding, PacedDeliveries, PublishOrder, QueuedDeliveries, RetainedDeliveries, Transport,
     WebSocketOutput, Writer,
 };
+use crate::overhead::Counted;
 
 /// An outbox adds its packets to the counters at least every so many.
 const COUNT_PACKETS_AT: u16 = 1024;
@@ -48,7 +49,7 @@ pub struct Conn {
     /// Set when CONNACK with success is appended.
     claim: OnceLock<(Arc<str>, Incarnation)>,
     /// The authenticated identity; unset for an anonymous client.
-    pub(super) principal: OnceBox<Principal>,
+    pub(super) principal: OnceBox<(Principal, Counted<Principal>)>,
     /// Set before CONNECT reaches the broker.
     pub(super) tenant: OnceBox<Tenant>,
     pub(super) out: Mutex<Outbound>,
@@ -159,7 +160,7 @@ impl Conn {
 
     /// The client's authenticated identity, if it has one.
     pub fn principal(&self) -> Option<&Principal> {
-        self.principal.get()
+        self.principal.get().map(|(principal, _)| principal)
     }
 
     /// The client's tenant, once it has authenticated.

@@ -9,6 +9,7 @@ use mqtt::{Auth, ConnAck, Connect, MAX_REMAINING_LEN, ReasonCode, UserProperties
 use super::closing::Stage;
 use super::deliver::Sending;
 use super::{Cause, Conn, Event, Grant, Metric, Reason};
+use crate::overhead::Counted;
 
 /// One step of an enhanced authentication [MQTT-4.12].
 pub enum AuthStep<'a> {
@@ -194,7 +195,7 @@ impl Handshake<'_> {
     /// Records who the client is. CONNACK will repeat `proof`, if there is one.
     pub(super) fn set_identity(self, principal: Option<Principal>, proof: Option<Proof>) {
         if let Some(principal) = principal {
-            let _ = self.conn.principal.set(Box::new(principal));
+            let _ = self.conn.principal.set(Box::new((principal, Counted::default())));
         }
         if let Some(connack) = &mut self.conn.out.lock().cold().connack {
             connack.proof = proof;

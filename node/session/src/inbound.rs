@@ -22,6 +22,7 @@ use self::requests::Requests;
 use self::subscribing::{subscribe_to, unsubscribe_from};
 use super::deliver::ClientAck;
 use super::{Cause, Conn, Ended, Event, Metric, PacketKind, Reason, admission};
+use crate::overhead::Counted;
 
 /// A connection is checked at least this often, to free what it does not need.
 const IDLE_CHECK_MS: u64 = 60_000;
@@ -109,6 +110,7 @@ struct Rare {
     expires_ms: Option<u64>,
     pace: Pace,
     quota: quota::QuotaPace,
+    _counted: Counted<Self>,
 }
 
 /// The results of one batch of bytes.

@@ -20,6 +20,8 @@ pub const UNDER_WAY_MAX: usize = 1024;
 pub const UNDER_WAY_MAX_BYTES: usize = 2 << 20;
 /// A client with this many bytes in flight is a bulk publisher: it is not read while the log is saturated.
 const BULK_BYTES: usize = 32 << 10;
+/// What a publisher takes in the fair queue while it waits for its turn.
+const WAITER_BYTES: usize = 384;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
@@ -139,8 +141,9 @@ impl PublishOrder {
         }
         let reservation =
             self.reservation.get_or_insert_with(|| Box::new(conn.buffer_reservation(Category::Inbound)));
-        reservation
-            .resize((self.held_bytes + (self.held.capacity() - self.held.len()) * size_of::<Held>()) as u64);
+        let spare_bytes = (self.held.capacity() - self.held.len()) * size_of::<Held>();
+        let waiter_bytes = if self.awaits_turn { WAITER_BYTES } else { 0 };
+        reservation.resize((self.held_bytes + spare_bytes + waiter_bytes) as u64);
         self.is_memory_short = reservation.room_at(Priority::Low) == 0;
     }
 

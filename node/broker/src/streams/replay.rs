@@ -267,8 +267,12 @@ impl Replay {
             Step::Progress
         } else if let Some(room) = self.room(options.qos).or(self.may_prefetch.then_some(PREFETCH_ROOM)) {
             self.may_prefetch = false;
+            // Not a buffer: readers that wait for one must not use up its budget.
+            let mut memory = self.streams.node.memory.reservation(Category::Connections, &self.reader.owner);
             // Boxed, because an idle reader's task is as large as its largest state.
-            Box::pin(self.replay_page(end, room, options)).await
+            let page = Box::pin(self.replay_page(end, room, options));
+            memory.resize(size_of_val(&*page) as u64);
+            page.await
         } else {
             Step::Blocked
         };

@@ -14,6 +14,7 @@ use util::batch::is_wide_batch;
 use super::Outbound;
 use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES, held_bytes};
 use crate::deliver::{Queued, Sending};
+use crate::overhead::Counted;
 use crate::status::WriteState;
 use crate::{Conn, Copies, pool};
 
@@ -47,6 +48,7 @@ pub(crate) struct OutboundMemory {
     is_watched: bool,
     /// The owner has to arm a timer.
     needs_wake: bool,
+    _counted: Counted<Self>,
 }
 
 impl OutboundMemory {
@@ -89,6 +91,7 @@ impl Outbound {
                 is_refused: false,
                 is_watched: false,
                 needs_wake: false,
+                _counted: Counted::default(),
             })
         })
     }
