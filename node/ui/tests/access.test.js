@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
-import { mock, cluster, stop } from './servers.js';
+import { mock, cluster, ownCluster, stop } from './servers.js';
 
 const servers = {};
 const at = (mode) => () => (servers[mode] ??= mock(mode));
@@ -113,22 +113,40 @@ test('a ban is lifted, and a group has members', async () => {
   await close();
 });
 
-test('the first API key does not lock out the page that made it', async () => {
+test('a dialog reopens before its close event has fired', async () => {
   const { page, close } = await open(`${nodes[0].url}#/access/keys`);
+  const opener = await page.getByRole('button', { name: 'New API key' }).elementHandle();
+  await opener.click();
+  await page.getByRole('button', { name: 'Cancel' }).evaluate(async (cancel, opener) => {
+    const closed = new Promise((resolve) => cancel.closest('dialog').addEventListener('close', resolve));
+    cancel.click();
+    opener.click();
+    await closed;
+  }, opener);
+  assert.ok(await page.getByRole('button', { name: 'Create key' }).isVisible());
+  await close();
+});
+
+test('the first API key does not lock out the page that made it', async (t) => {
+  // A key left behind in the shared cluster would fail every later test.
+  const { nodes, stop } = await ownCluster(['--nodes', '1']);
+  t.after(stop);
+  const { page, close } = await open('about:blank');
   // What it asks before it has the key is answered after that.
   let early;
   await page.route('**/api/v1/live', (route) => {
     if (early) return route.continue();
     early = route;
   });
-  await page.reload();
+  await page.goto(`${nodes[0].url}#/access/keys`);
   await page.getByRole('button', { name: 'New API key' }).click();
   await page.getByLabel('Name', { exact: true }).fill('me');
   await confirm(page, 'Create key');
   await page.getByText('You are now signed in with this key.').waitFor();
   const next = page.waitForRequest('**/api/v1/live');
   await early.fulfill({ status: 401, json: {} });
-  await next;
+  await (await next).response();
+  await page.unrouteAll({ behavior: 'wait' });
   const secret = await page.getByText(/^rookery_/).textContent();
   const status = async (headers) => (await fetch(`${nodes[0].url}api/v1/apikeys`, { headers })).status;
   assert.equal(await status({}), 401);
@@ -138,7 +156,11 @@ test('the first API key does not lock out the page that made it', async () => {
   await page.getByLabel('Name', { exact: true }).fill('notifier');
   await page.getByRole('radio', { name: /^publisher/ }).check();
   await page.getByLabel('Topic filter').fill('chat/#');
-  await confirm(page, 'Create key');
+  const [created] = await Promise.all([
+    page.waitForResponse((response) => response.request().method() === 'POST'),
+    confirm(page, 'Create key'),
+  ]);
+  assert.equal(created.status(), 200);
   await confirm(page, 'Close');
   await row(page, 'notifier').getByText('chat/#').waitFor();
   await page.getByRole('button', { name: 'Remove notifier' }).click();

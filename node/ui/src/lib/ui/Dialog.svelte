@@ -31,25 +31,31 @@
     }
   });
 
+  // The `close` event is asynchronous. Waiting for it would lose a request to reopen the dialog meanwhile.
+  function close(): void {
+    dialog?.close();
+    open = false;
+  }
+
   function submit(event: SubmitEvent) {
     event.preventDefault();
     if (!action || attempt.busy) return;
     void attempt.run(async () => {
       const done = await action();
-      dialog?.close();
+      close();
       return done;
     });
   }
 </script>
 
-<dialog bind:this={dialog} aria-labelledby={id} onclose={() => (open = false)}>
+<dialog bind:this={dialog} aria-labelledby={id} onclose={() => (open = dialog?.open ?? false)}>
   {#if open}
     <form onsubmit={submit}>
       <h2 {id}>{title}</h2>
       <div class="stack content">{@render children()}</div>
       {#if attempt.error}<Failure error={attempt.error} />{/if}
       <footer class="row">
-        <Button onclick={() => dialog?.close()}>{confirm ? t.cancel : t.close}</Button>
+        <Button onclick={close}>{confirm ? t.cancel : t.close}</Button>
         {#if confirm}
           <Button type="submit" look={danger ? 'danger' : 'main'} busy={attempt.busy}>{confirm}</Button>
         {/if}
