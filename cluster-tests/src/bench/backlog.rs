@@ -150,9 +150,9 @@ fn depth(&Args { messages, payload_bytes, .. }: &Args, text: &mut String) -> Fai
         }
         Err(error) => failures.push(error.to_string()),
     }
-    let mut table = Table::new("Per node", (1..=NODES).map(|i| format!("n{i}")).chain(["limit".into()]));
+    let mut table = Table::new("Per node", (1..=NODES).map(|i| format!("n{i}")));
     let mut check = |title: &str, values: &[u64], limit: u64, show: &dyn Fn(u64) -> String| {
-        table.row(title, values.iter().chain([&limit]).map(|value| show(*value)));
+        table.row(title, values.iter().map(|value| show(*value)));
         let worst = quantile(values, 1.0);
         failures.extend((worst > limit).then(|| format!("{title}: {} exceeds {}", show(worst), show(limit))));
     };

@@ -102,6 +102,9 @@ fn kills(args: &Args) -> Failures {
         if args.selects(Case::Kill(role)) && figures.wrong() > 0 {
             failures.push(format!("{role}: {} violations", figures.wrong()));
         }
+        for missed in failover::missed_bounds(&figures) {
+            eprintln!("warning: {role} killed: {missed}");
+        }
         all.push(figures);
     }
     args.output.section("failover", &failover::tables(&all))?;

@@ -122,10 +122,9 @@ impl Output {
         if self.write { write_section(page::with_section(name), name, &text) } else { Ok(()) }
     }
 
-    /// Like [`section`](Self::section) with the missed targets below the table.
+    /// Like [`section`](Self::section) with the failures below the table, so that a page cannot hide a lost message.
     fn with_failures(self, name: &str, table: impl std::fmt::Display, failures: Vec<String>) -> Failures {
-        let notes: String =
-            failures.iter().map(|failure| format!("\n**Target missed**: {failure}.\n")).collect();
+        let notes: String = failures.iter().map(|failure| format!("\n**Failed**: {failure}.\n")).collect();
         self.section(name, &format!("{table}{notes}"))?;
         Ok(failures)
     }

@@ -15,7 +15,7 @@ mod wills;
 
 pub use figures::{Figure, Figures, Role};
 pub use load::Load;
-pub use page::tables;
+pub use page::{missed_bounds, tables};
 
 use crate::cluster::Cluster;
 

@@ -81,23 +81,25 @@ fn losses(all: &[Figures]) -> Table {
     table
 }
 
-fn times(figures: &Figures) -> String {
-    let mut table = Table::new("milliseconds", ["p99 target", "p50", "p99", "max", "met"]);
-    for Row { figure, what, bound } in rows(figures.role) {
-        if figures.count(figure) == 0 {
-            continue;
-        }
-        let [median, high, longest] = [0.5, 0.99, 1.0].map(|share| figures.quantile(figure, share));
-        let (bound, most) = match bound {
-            Bound::Ms(most) => (format!("{most:.0}"), most),
-            Bound::AsBefore(before) => {
-                let [median, normal] = [0.5, 0.99].map(|share| figures.quantile(before, share));
-                (format!("baseline (p50 {median:.0}, p99 {normal:.0})"), normal + NOISE_MS)
-            }
+/// One line for each p99 that exceeds its bound.
+pub fn missed_bounds(figures: &Figures) -> Vec<String> {
+    let missed = |Row { figure, what, bound }| {
+        let bound = match bound {
+            Bound::Ms(ms) => ms,
+            Bound::AsBefore(before) => figures.quantile(before, 0.99) + NOISE_MS,
         };
-        let kept = if high <= most { "yes" } else { "**no**" };
-        let [median, high, longest] = [median, high, longest].map(|ms| format!("{ms:.1}"));
-        table.row(what, [&bound, &median, &high, &longest, kept]);
+        let p99 = figures.quantile(figure, 0.99);
+        (p99 > bound).then(|| format!("{what}: p99 of {p99:.0} ms exceeds {bound:.0} ms"))
+    };
+    rows(figures.role).into_iter().filter_map(missed).collect()
+}
+
+fn times(figures: &Figures) -> String {
+    let mut table = Table::new("milliseconds", ["p50", "p99", "max"]);
+    for Row { figure, what, .. } in rows(figures.role) {
+        if figures.count(figure) > 0 {
+            table.row(what, [0.5, 0.99, 1.0].map(|share| format!("{:.1}", figures.quantile(figure, share))));
+        }
     }
     format!(
         "\n### Recovery time: {} killed, {} kills\n\n{table}\n\
@@ -115,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missed_bounds_are_marked() {
+    fn missed_bounds_are_reported_outside_the_tables() {
         let mut figures = Figures { role: Role::Follower, kills: 1, ..Figures::default() };
         for (figure, ms) in
             [(Figure::DurableBefore, 5), (Figure::Durable, 50), (Figure::Direct, 60), (Figure::Will, 2_000)]
@@ -123,14 +125,14 @@ mod tests {
             figures.add(figure, Duration::from_millis(ms));
         }
         figures.load.insert("violations/lost".to_owned(), 1_234);
+        // That figure has no samples from before the kill.
+        assert_eq!(
+            missed_bounds(&figures),
+            ["PUBACK, clean session on a surviving node: p99 of 60 ms exceeds 50 ms"]
+        );
         let page = crate::report::unpadded(&tables(&[figures]));
         let line = |what: &str| page.lines().find(|line| line.contains(what)).unwrap_or_default();
-        assert!(line("persistent session on a surviving node").ends_with("| yes |"), "{page}");
-        assert!(
-            line("clean session on a surviving node").ends_with("| **no** |"),
-            "no samples from before the kill"
-        );
-        assert!(line("will published").ends_with("| 3000 | 2000.0 | 2000.0 | 2000.0 | yes |"), "{page}");
+        assert_eq!(line("will published"), "| will published | 2000.0 | 2000.0 | 2000.0 |");
         assert!(line("acknowledged and lost").contains("| 1,234 |"), "{page}");
         assert_eq!(line("SUBACK |"), "", "figures without samples have no row");
     }

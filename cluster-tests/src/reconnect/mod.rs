@@ -229,7 +229,6 @@ impl Outcome {
             ("killed node", if leader { "the leader" } else { "a follower" }.to_owned()),
             ("`limits.accept_rate`", accept_rate.map_or("auto".into(), |rate| rate.to_string())),
             ("reconnect time: p50 / p99 / max", three(&self.back)),
-            ("target for max", ms(self.plan.bound())),
             ("CONNECTs refused or reset", format!("{}", self.refused)),
             ("refused for overload: 0x97 or 3 / 0x9C", format!("{refused} / {redirected}")),
             ("connections lost a second time", format!("{}", self.lost_again)),

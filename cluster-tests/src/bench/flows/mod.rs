@@ -149,10 +149,10 @@ impl Report {
         self.add(title, &format!("{ratio:.2}"), &format!("≥ {min:.2}"), !self.is_full_size || ratio >= min);
     }
 
-    fn row(&mut self, title: &str, cells @ [result, ..]: [&str; 3], is_met: bool) {
+    fn row(&mut self, title: &str, [result, target, cpu]: [&str; 3], is_met: bool) {
         eprintln!("{title}: {result}");
-        self.table.row(title, cells);
-        self.failures.extend((!is_met).then(|| format!("{title}: {result}")));
+        self.table.row(title, [result, cpu]);
+        self.failures.extend((!is_met).then(|| format!("{title}: {result}, expected {target}")));
     }
 }
 
@@ -164,7 +164,7 @@ pub fn run(args: &Args) -> Failures {
     let secrets = tempfile::tempdir()?;
     fs::write(secrets.path().join("database"), PASSWORD)?;
     let toml = format!("[flows]\nallowed_networks = [\"127.0.0.0/8\"]\nsecrets_dir = {:?}\n", secrets.path());
-    let table = Table::new("workload", ["result", "target", "CPU per row (µs)"]);
+    let table = Table::new("workload", ["result", "CPU per row (µs)"]);
     let mut report = Report { table, failures: Vec::new(), is_full_size: args.percent >= 100 };
     let defaults: Vec<_> =
         Part::value_variants().iter().copied().filter(|part| *part != Part::Cost).collect();
