@@ -7,12 +7,15 @@ use std::sync::Arc;
 use state::{Address, FeedId, Needed, Record, RecordSource as _};
 
 use crate::MessageStore;
+use crate::address_set::AddressSet;
 use crate::format::{self, read_record};
 
 /// Read at a time.
 const READ_BYTES: usize = 1 << 20;
 /// The same for records that an earlier feed has too. Few of their neighbours may be of use.
 const REREAD_BYTES: u64 = 16 << 10;
+/// A record with fewer feeds is cheap enough to read once for each.
+const WIDE_TARGETS: usize = 8;
 
 /// Yields batches of whole frames, each about the size of a file. A record of several feeds comes once. `next` blocks.
 pub struct Export {
@@ -22,12 +25,14 @@ pub struct Export {
     range: usize,
     position: u64,
     skips_missing: bool,
+    /// The addresses in later feeds of the wide records that were exported. They are not read.
+    covered: AddressSet,
 }
 
 impl Export {
     /// Yields an error at the first record that cannot be read.
     pub fn complete(store: Arc<MessageStore>, wanted: Needed) -> Self {
-        Self { store, wanted, range: 0, position: 0, skips_missing: false }
+        Self { store, wanted, range: 0, position: 0, skips_missing: false, covered: AddressSet::default() }
     }
 
     /// Yields the records that this node has.
@@ -41,11 +46,12 @@ impl Export {
             && (batch.len() as u64) < self.store.file_bytes
         {
             let (feed, from) = (range.feed, self.position.max(range.positions.start));
-            if from >= range.positions.end {
+            let positions = self.covered.first_gap(feed, from..range.positions.end);
+            if positions.is_empty() {
                 (self.range, self.position) = (self.range + 1, 0);
                 continue;
             }
-            let positions = from..range.positions.end;
+            let from = positions.start;
             let read = match self.skips_missing {
                 true => self.store.try_read(feed, positions, READ_BYTES as u64),
                 false => Ok(self.store.read(feed, positions, READ_BYTES)?),
@@ -56,11 +62,21 @@ impl Export {
             };
             self.position = from + records.len() as u64;
             let mut copies = BTreeMap::new();
-            for record in records.iter().filter(|record| !self.came_earlier(record, feed, &mut copies)) {
-                format::encode(record, &mut batch)?;
+            for record in &records {
+                if !self.came_earlier(record, feed, &mut copies) {
+                    format::encode(record, &mut batch)?;
+                    self.cover(record, feed);
+                }
             }
         }
         Ok(batch)
+    }
+
+    fn cover(&mut self, record: &Record, feed: FeedId) {
+        if record.targets.len() >= WIDE_TARGETS {
+            let later = record.targets.iter().map(|t| t.address()).filter(|at| at.feed > feed);
+            later.filter(|at| self.wanted.contains(*at)).for_each(|at| self.covered.insert(at));
+        }
     }
 
     /// Whether the record was exported with an earlier feed. That feed may have a copy of its own, without the other
@@ -73,6 +89,10 @@ impl Export {
     ) -> bool {
         let wanted = record.targets.iter().map(|t| t.address()).filter(|at| self.wanted.contains(*at));
         let Some(first) = wanted.min().filter(|first| first.feed < feed) else { return false };
+        if self.covered.contains(first) {
+            // That feed's copy was skipped for another, which may lack this feed.
+            return false;
+        }
         if !copies.contains_key(&first) {
             let read = self.store.try_read(first.feed, first.position..u64::MAX, REREAD_BYTES);
             let addresses = (first.position..).map(|position| Address { position, ..first });

@@ -120,3 +120,50 @@ fn an_export_is_complete_if_the_feeds_of_a_record_have_different_copies() {
         assert_complete(&store, &needed(0..30));
     }
 }
+
+fn in_feeds(feeds: Range<FeedId>, offset: u64) -> Arc<Record> {
+    record_at(offset, &feeds.map(|feed| (feed, offset)).collect::<Vec<_>>(), &offset.to_string())
+}
+
+/// Exports the first 20 records of each feed, checks the copy, and returns how many records it got.
+fn copy_feeds(peer: Arc<MessageStore>, feeds: Range<FeedId>) -> u64 {
+    let needed =
+        Needed::new(feeds.clone().map(|feed| FeedRange { feed, positions: 0..20 }).collect(), ALL_SEEN);
+    let store = MessageStore::default();
+    let imported = Export::complete(peer, needed)
+        .map(|batch| store.import(&batch.expect("a batch")).expect("an import"))
+        .sum();
+    for feed in feeds {
+        let records = read_all(&store, feed, 0..20).expect("a complete feed");
+        assert!(records.iter().map(|record| record.offset).eq(0..20));
+    }
+    imported
+}
+
+#[test]
+fn an_export_reads_a_record_of_many_feeds_once() {
+    let volume = MemoryVolume::default();
+    let peer = in_memory(&volume);
+    (0..20).for_each(|offset| peer.append(in_feeds(1..100, offset)));
+    peer.flush().expect("a flush");
+    volume.take_reads();
+    assert_eq!(copy_feeds(peer, 1..100), 20);
+    let reads = volume.take_reads().len();
+    assert!(reads <= 20, "{reads} reads");
+}
+
+#[test]
+fn an_export_is_complete_however_the_copies_of_wide_records_overlap() {
+    for (end, start) in (2..20).flat_map(|end| (1..=end).map(move |start| (end, start))) {
+        let peer = in_memory(&MemoryVolume::default());
+        for offset in 0..20 {
+            let copies = match offset % 3 {
+                0 => [1..end, start..20],
+                1 => [start..20, 1..end],
+                _ => [1..20, start..start + 1],
+            };
+            copies.into_iter().for_each(|feeds| peer.append(in_feeds(feeds, offset)));
+        }
+        copy_feeds(peer, 1..20);
+    }
+}
