@@ -311,7 +311,8 @@ impl Publisher {
         } else {
             let message = publication.to_message();
             order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
-            0
+            // Listing the recipients took time, although none has got it.
+            plan.shared.len() + plan.online.sessions.len()
         };
         if let Some(order) = order.as_deref_mut() {
             conn.backpressure().update(order);
@@ -327,13 +328,17 @@ impl Publisher {
         let me = self.node.me;
         let Publication { topic, publisher, qos, .. } = *publication;
         let skipped = self.rejecting_flows(publication);
+        let exactly_once = qos == QoS::ExactlyOnce && conn.is_persistent();
         let (found, sparkplug) = {
             let state = self.node.state();
-            let found = state.routing().match_own_publish(topic, publisher, qos, &skipped, me);
+            let found = if publication.retain || exactly_once {
+                state.routing().match_logged(topic)
+            } else {
+                state.routing().match_own_publish(topic, publisher, qos, &skipped, me)
+            };
             (found, SparkplugRole::of(publication, &state))
         };
         let at_least_once = qos != QoS::AtMostOnce;
-        let exactly_once = qos == QoS::ExactlyOnce && conn.is_persistent();
         let mut shared = SmallVec::new();
         for SharedMatch { filter, nodes } in found.shared {
             if let Some(node) = self.shared.choose_node(&filter, &nodes, publication) {
@@ -345,8 +350,7 @@ impl Publisher {
         let unreachable = at_least_once && targets.any(|node| !self.node.forwarder.has_room(*node));
         // Its acknowledgement must not overtake its record.
         let is_acknowledged_birth = at_least_once && sparkplug == SparkplugRole::Birth;
-        let logged =
-            publication.retain || found.must_log || exactly_once || unreachable || is_acknowledged_birth;
+        let logged = found.must_log || unreachable || is_acknowledged_birth;
         let path = if logged { Path::Log } else { Path::Direct };
         Plan {
             path,

@@ -535,3 +535,20 @@ async fn large_wills_reach_the_store_a_few_megabytes_at_a_time() {
     let bytes = bench.waiting(A).len() * payload.len();
     assert!((1..3 << 20).contains(&bytes), "{bytes}");
 }
+
+#[tokio::test]
+async fn a_held_publish_pays_for_listing_its_recipients_and_a_retained_one_lists_none() {
+    const GROUPS: usize = 100;
+    let mut bench = Bench::without_network(1).await;
+    let mut member = bench.client(A, "member", 0).await;
+    member.send(&subscribe_packet(&(0..GROUPS).map(|n| format!("$share/{n}/all")).collect::<Vec<_>>()));
+    bench.settle().await;
+    let mut client = bench.client(A, "publisher", 0).await;
+    // The next publishes wait until this one is applied.
+    client.retain("first", "x", Q0);
+    let work = [false, true].map(|retain| {
+        let publication = mqtt::Publication { retain, ..session::testing::publication("all", b"x", Q0, 0) };
+        bench.broker(A).publisher.route(&client.conn, &publication, None, 0)
+    });
+    assert_eq!(work, [GROUPS, 0]);
+}

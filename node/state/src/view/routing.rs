@@ -121,6 +121,17 @@ impl<'a> RoutingView<'a> {
         out
     }
 
+    /// The cost of a message that goes through the log whoever subscribes. It lists no recipients.
+    pub fn match_logged(self, topic: &str) -> PublishMatch {
+        let found = self.routing.index.search(topic);
+        PublishMatch {
+            must_log: true,
+            steps: found.steps,
+            fan_out: found.fan_out(),
+            ..PublishMatch::default()
+        }
+    }
+
     #[inline]
     fn matching(
         self,
