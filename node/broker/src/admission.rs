@@ -30,6 +30,9 @@ const CONNECTION_BYTES: u64 = 1 << 10;
 const HEADROOM_PER_CONNECTION_BYTES: u64 = 32 << 10;
 /// The headroom is this fraction of the memory that the maximum budget leaves.
 const HEADROOM_FRACTION: f64 = 0.3;
+/// Even with the headroom, an owner leaves this fraction of the maximum budget to others, and a tenant half as much. On a
+/// small node, its share of both would exceed the whole budget.
+const LEFT_TO_OTHERS_DIVISOR: u64 = 16;
 /// A node's clean subscriptions may always take this fraction of the maximum budget. The state can exceed even the
 /// headroom: after an upgrade, or when the limit is lowered.
 const CLEAN_MIN_DIVISOR: u64 = 32;
@@ -350,17 +353,21 @@ impl StateAdmission {
             Some((state.settings().quota(key, Resource::MemoryBytes)?.saturating_sub(used), key))
         });
         // Charges ignore sharing, so they can add up to more than there is.
-        let held = held_within_tenant(held as u64 + pending, of_tenant).min(used.total);
+        let own = (held as u64 + pending).min(used.total);
+        let held = held_within_tenant(own, of_tenant).min(used.total);
         let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
         // Other nodes report only their budgets, so a smaller one gets this node's proportion.
         let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
         let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
         let share = share_of(used.free(usage.budget(Class::State), others.current), held);
+        let left_to_others = max / LEFT_TO_OTHERS_DIVISOR;
+        let committed = (own + left_to_others).max(of_tenant.min(used.total) + left_to_others / 2);
+        let headroom = share_of(used.free(with_headroom(max), with_headroom(others.max)), held);
         let quota = quotas.min().filter(|(left, _)| *left <= share);
         let bytes = take(Room {
             share: quota.map_or(share, |(left, _)| left),
             quota: quota.map(|(_, key)| key.refusal(Resource::MemoryBytes)),
-            headroom: share_of(used.free(with_headroom(max), with_headroom(others.max)), held).min(overdraft),
+            headroom: headroom.min(max.saturating_sub(committed)).min(overdraft),
             clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
             session_text: least_max / SESSION_DIVISOR,
             pending,

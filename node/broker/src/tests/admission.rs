@@ -156,6 +156,8 @@ async fn the_clean_clients_of_one_user_leave_headroom_for_others() {
     other.subscribe("a/+/c", Q1);
     bench.settle().await;
     assert_eq!(bench.broker(A).subscriptions.clean_subscription_count(&other.conn), 1);
+    let durable = Connect { username: Some("other"), ..connect("durable", KEPT) };
+    assert_eq!(connack(&mut bench, &durable).await, "CONNACK 00");
 }
 
 #[tokio::test]
