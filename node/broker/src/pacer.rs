@@ -231,14 +231,22 @@ impl Pacer {
         }
     }
 
-    /// A permit for moving stored messages into a queue. `bytes`: what goes through the log with them.
-    pub(crate) async fn permit_page(self: &Arc<Self>, owner: Owner, messages: usize, bytes: usize) -> Permit {
+    /// As [`Self::pace`], for moving stored messages into a queue. `bytes`: what goes through the log with them.
+    pub(crate) fn pace_page(
+        self: &Arc<Self>,
+        owner: Owner,
+        messages: usize,
+        bytes: usize,
+        propose: impl FnOnce(Permit) + Send + 'static,
+    ) {
         let cost = self.cost(messages / ENTRIES_PER_DELIVERY, bytes);
-        if cost.is_exempt() {
-            return Permit::EXEMPT;
-        }
+        if cost.is_exempt() { propose(Permit::EXEMPT) } else { self.pace(owner, cost, propose) }
+    }
+
+    /// Only for pages without payloads. Bytes close the window by saturating the log, so they must be proposed in their turn.
+    pub(crate) async fn permit_page(self: &Arc<Self>, owner: Owner, messages: usize) -> Permit {
         let (grant, granted) = oneshot::channel();
-        self.pace(owner, cost, move |permit| drop(grant.send(permit)));
+        self.pace_page(owner, messages, 0, move |permit| drop(grant.send(permit)));
         granted.await.unwrap_or(Permit::EXEMPT)
     }
 

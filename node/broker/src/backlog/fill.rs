@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use accounting::{Category, Lane, Owner, Reservation};
-use state::limits::{LOAD_BYTES, WhenFull};
+use state::limits::{LOAD_BYTES, UNDER_PRESSURE, WhenFull};
 use state::{Address, Advance, Body, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, Size};
+use tokio::sync::oneshot;
 use util::env;
 
 use super::Backlogs;
@@ -61,15 +62,41 @@ impl Backlogs {
         }
     }
 
-    async fn propose_page(&self, advance: Advance, mut memory: Reservation) -> bool {
+    async fn propose_page(self: &Arc<Self>, advance: Advance, mut memory: Reservation) -> bool {
         let inline = advance.entries.iter().filter(|entry| matches!(entry.body, Body::Inline(_)));
         let bytes: usize = inline.map(|entry| entry.body.size_bytes()).sum();
         memory.resize((bytes + size_of_val(&advance.entries[..])) as u64);
-        let _permit =
-            self.pacer.permit_page(self.owner_of(&advance.consumer), advance.entries.len(), bytes).await;
-        // The log accounts for it from here on.
-        drop(memory);
-        self.node.log.propose_and_wait(Command::Advance(vec![advance])).await.is_ok()
+        let (owner, messages) = (self.owner_of(&advance.consumer), advance.entries.len());
+        let must_wait =
+            move |this: &Self| bytes as u64 > 2 * UNDER_PRESSURE.bytes && this.queue_budget.is_overdrawn();
+        let (this, (done, applied)) = (self.clone(), oneshot::channel());
+        self.pacer.pace_page(owner, messages, bytes, move |permit| {
+            // The log accounts for it from here on.
+            drop(memory);
+            // Thousands of pages may have been read before the first was applied.
+            if must_wait(&this) || !this.is_wanted(&advance.consumer) {
+                return;
+            }
+            this.node.log.propose(
+                Command::Advance(vec![advance]),
+                Box::new(move |result| {
+                    drop(permit);
+                    let _ = done.send(result.is_ok());
+                }),
+            );
+        });
+        let is_applied = applied.await.unwrap_or(false);
+        // The page would only be read and discarded again.
+        while !is_applied && must_wait(self) && self.node.is_alive() {
+            tokio::time::sleep(READ_RETRY).await;
+        }
+        is_applied
+    }
+
+    /// A shared subscription gets its own copy of each message that it reads, which stays in memory until it is consumed.
+    fn is_wanted(&self, consumer: &ConsumerId) -> bool {
+        let ConsumerId::Group(filter) = consumer else { return true };
+        self.queue_budget.may_prefetch() || self.node.state().shared().has_connected_member(filter)
     }
 
     async fn read_next_page(
@@ -106,7 +133,7 @@ impl Backlogs {
             ConsumerId::Group(filter) => node.is_chosen_for(filter),
             ConsumerId::Stream(_) | ConsumerId::WorkQueue(_) => false,
         };
-        is_ours.then_some(page)
+        (is_ours && self.is_wanted(consumer)).then_some(page)
     }
 
     fn owner_of(&self, consumer: &ConsumerId) -> Owner {

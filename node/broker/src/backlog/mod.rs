@@ -97,7 +97,7 @@ pub struct Backlogs {
     pub repair: Repair,
     heads: heads::HeadCache,
     disk_budget: AtomicU64,
-    queue_budget: QueueBudget,
+    pub(crate) queue_budget: QueueBudget,
     stats: Mutex<BacklogStats>,
     affected: Mutex<Option<Arc<str>>>,
     flusher: flusher::Flusher,

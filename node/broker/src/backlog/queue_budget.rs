@@ -11,9 +11,13 @@ use state::{QueueMemory, Size};
 const CEILING_PERCENT: u64 = 75;
 /// What queues keep on a full node, so that consumers that keep up still bypass the store.
 const MIN_PERCENT: u64 = 2;
+/// Messages that nobody can consume yet are read while queues take less than this fraction of their budget.
+const PREFETCH_DIVISOR: u64 = 8;
+/// How far queues may overshoot their budget, and the node its ceiling, in percent of the limit.
+const OVERDRAFT_PERCENT: u64 = 10;
 
 /// Reports the queues to the node's account, and derives their budget from it.
-pub(super) struct QueueBudget {
+pub(crate) struct QueueBudget {
     queues: Arc<QueueMemory>,
     account: Arc<MemoryAccount>,
     configured_bytes: u64,
@@ -35,6 +39,20 @@ impl QueueBudget {
         let used = self.queues.footprint_bytes();
         self.account.set(Category::Queues, used);
         used >= self.bytes()
+    }
+
+    pub fn may_prefetch(&self) -> bool {
+        self.queues.footprint_bytes() < self.bytes() / PREFETCH_DIVISOR
+    }
+
+    /// Whether the queues endanger the node. Each may hold one message of any size beyond the budget, and those add up.
+    pub fn is_overdrawn(&self) -> bool {
+        let (used, usage) = (self.queues.footprint_bytes(), self.account.usage());
+        let total = usage.total() - usage.of(Category::Queues) + used;
+        let part = |percent: u64| usage.limit / 100 * percent;
+        usage.limit > 0
+            && used.saturating_sub(self.bytes()) > part(OVERDRAFT_PERCENT)
+            && total > part(CEILING_PERCENT + OVERDRAFT_PERCENT)
     }
 
     /// Adjusts the budget to what the rest of the node uses.

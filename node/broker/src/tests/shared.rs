@@ -228,3 +228,46 @@ async fn a_message_passed_on_to_a_dead_node_goes_to_another() {
         assert_eq!(other.wait(1).await, ["PUBLISH t x q1 id 1"], "noticed: {noticed}");
     }
 }
+
+/// A copy of the stored message for each group would take twice the node's memory.
+#[tokio::test]
+async fn groups_that_consume_nothing_leave_their_messages_on_disk() {
+    const LIMIT_BYTES: u64 = 10_000_000;
+    tokio::time::pause();
+    for (is_connected, bytes_max) in [(false, LIMIT_BYTES / 4), (true, LIMIT_BYTES)] {
+        let mut bench = Bench::without_network(1).await;
+        let broker = bench.broker(A).clone();
+        let mut idle = bench.client(A, "idle", KEPT).await;
+        for n in 0..200 {
+            idle.subscribe(&format!("$share/{n}/t"), Q1);
+            bench.settle().await;
+        }
+        if !is_connected {
+            idle.lose();
+        }
+        let mut publisher = bench.client(A, "publisher", 0).await;
+        bench.outcome(A, Command::Pressure(state::Pressure { memory: true, ..Default::default() })).await;
+        for bytes in [20_000, 100_000] {
+            publisher.publish("t", &"x".repeat(bytes), Q1);
+            bench.settle().await;
+        }
+        broker.node.memory.set_limit(LIMIT_BYTES);
+        broker.backlogs.queue_budget.update();
+        bench.saturate(A);
+        let refill = async |bench: &mut Bench| {
+            for _ in 0..30 {
+                broker.shared.draw_waiting(&broker.backlogs, &mut None);
+                tokio::time::advance(std::time::Duration::from_millis(100)).await;
+                bench.settle().await;
+            }
+        };
+        refill(&mut bench).await;
+        let used = broker.node.queue_memory.footprint_bytes();
+        assert!((bytes_max / 4..bytes_max).contains(&used), "connected: {is_connected}, {used} bytes");
+        if !is_connected {
+            let mut worker = bench.subscriber(A, "worker", 0, "$share/99/t", Q1).await;
+            refill(&mut bench).await;
+            assert_eq!(worker.take().len(), 2);
+        }
+    }
+}

@@ -44,7 +44,7 @@ impl Replay {
         let _permit = match entries.len() {
             0 => Permit::EXEMPT,
             count => {
-                Box::pin(self.streams.backlogs.pacer.permit_page(self.reader.owner.clone(), count, 0)).await
+                Box::pin(self.streams.backlogs.pacer.permit_page(self.reader.owner.clone(), count)).await
             }
         };
         // Memory may have become short while the page waited. It is read again, smaller.

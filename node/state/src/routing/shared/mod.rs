@@ -311,6 +311,18 @@ impl SharedView<'_> {
         nodes
     }
 
+    /// Whether any member, persistent or clean, is connected to a live node.
+    pub fn has_connected_member(self, filter: &str) -> bool {
+        self.routing.index.group(filter).is_some_and(|group| {
+            let persistent = group.members().iter().filter_map(|member| member.owner);
+            group
+                .epochs()
+                .map(|(epoch_id, _)| epoch_id)
+                .chain(persistent)
+                .any(|epoch_id| self.cluster.nodes.is_up(epoch_id))
+        })
+    }
+
     /// One of the persistent members.
     pub fn any_member(self, filter: &str) -> Option<Arc<str>> {
         self.routing.index.group(filter)?.members().first().map(|member| member.client.clone())
