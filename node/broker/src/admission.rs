@@ -360,14 +360,14 @@ impl StateAdmission {
         let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
         let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
         let share = share_of(used.free(usage.budget(Class::State), others.current), held);
-        let left_to_others = max / LEFT_TO_OTHERS_DIVISOR;
+        let left_to_others = least_max / LEFT_TO_OTHERS_DIVISOR;
         let committed = (own + left_to_others).max(of_tenant.min(used.total) + left_to_others / 2);
         let headroom = share_of(used.free(with_headroom(max), with_headroom(others.max)), held);
         let quota = quotas.min().filter(|(left, _)| *left <= share);
         let bytes = take(Room {
             share: quota.map_or(share, |(left, _)| left),
             quota: quota.map(|(_, key)| key.refusal(Resource::MemoryBytes)),
-            headroom: headroom.min(max.saturating_sub(committed)).min(overdraft),
+            headroom: headroom.min(least_max.saturating_sub(committed)).min(overdraft),
             clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
             session_text: least_max / SESSION_DIVISOR,
             pending,
