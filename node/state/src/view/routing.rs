@@ -121,7 +121,7 @@ impl<'a> RoutingView<'a> {
         out
     }
 
-    /// The cost of a message that goes through the log whoever subscribes. It lists no recipients.
+    /// Returns the fan-out of a publish that is always replicated, without collecting its recipients.
     pub fn match_logged(self, topic: &str) -> PublishMatch {
         let found = self.routing.index.search(topic);
         PublishMatch {
