@@ -311,7 +311,7 @@ impl Publisher {
         } else {
             let message = publication.to_message();
             order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
-            // Listing the recipients took time, although none has got it.
+            // Nothing was delivered, but routing still counts against the connection's budget.
             plan.shared.len() + plan.online.sessions.len()
         };
         if let Some(order) = order.as_deref_mut() {
