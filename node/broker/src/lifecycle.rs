@@ -112,6 +112,7 @@ impl Broker {
             self.shared.draw_waiting(&self.backlogs, &mut last_drawn);
             crowds.report(&self.node, &self.index);
             self.admission.report_budget();
+            self.admission.observe();
             self.node.log.flush_deferred();
             self.node.drops.report();
         }

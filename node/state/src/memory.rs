@@ -84,11 +84,16 @@ pub(crate) fn message_bytes(message: &Publication<'_>) -> usize {
 pub struct UserTotals {
     totals: LinearMap<Box<str>, usize>,
     name_bytes: usize,
+    sum: usize,
 }
 
 impl UserTotals {
     pub fn get(&self, user: &str) -> usize {
         self.totals.get(user).copied().unwrap_or(0)
+    }
+
+    pub fn sum(&self) -> usize {
+        self.sum
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -106,6 +111,7 @@ impl UserTotals {
         });
         debug_assert!(*total >= before, "{user:?} was never charged {before} bytes");
         *total = total.saturating_sub(before) + after;
+        self.sum = self.sum.saturating_sub(before) + after;
         if *total == 0 {
             self.totals.remove(user);
             self.name_bytes -= heap::block(user.len());

@@ -200,6 +200,10 @@ impl SubscriberIndex {
         self.by_user.get(user)
     }
 
+    pub fn charged_to_users(&self) -> usize {
+        self.by_user.sum()
+    }
+
     pub fn tenant_charged_bytes(&self, tenant: &str) -> usize {
         self.by_tenant.get(tenant)
     }

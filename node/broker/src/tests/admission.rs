@@ -161,6 +161,48 @@ async fn the_clean_clients_of_one_user_leave_headroom_for_others() {
 }
 
 #[tokio::test]
+async fn a_small_user_is_served_when_clean_clients_of_several_nodes_exhaust_the_budget() {
+    let mut bench = Bench::without_network(2).await;
+    let mut greedy = Vec::new();
+    for node in [A, B] {
+        bench.set_access(node, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));
+        bench.broker(node).node.memory.set_limit(10 * LIMIT_BYTES);
+        for id in 0..30 {
+            let name = format!("greedy-{node}-{id}");
+            let mut client =
+                bench.connected(node, &Connect { username: Some("greedy"), ..connect(&name, 0) }).await;
+            for n in 0..20 {
+                client.subscribe(&format!("{name}-{n}/{}", "x".repeat(1_000)), Q1);
+            }
+            bench.settle().await;
+            greedy.push(client);
+        }
+    }
+    assert_eq!(bench.broker(A).admission.available_bytes(), 0);
+
+    let mut clean = bench.connected(A, &Connect { username: Some("other"), ..connect("clean", 0) }).await;
+    clean.subscribe("a/+/c", Q1);
+    bench.settle().await;
+    assert_eq!(bench.broker(A).subscriptions.clean_subscription_count(&clean.conn), 1);
+    clean.take();
+    let id = clean.retain("kept", "x", Q1);
+    bench.settle().await;
+    assert_eq!(clean.take(), [format!("PUBACK {id} 00")]);
+    for (username, answer) in [(Some("greedy"), "CONNACK 97"), (Some("other"), "CONNACK 00")] {
+        assert_eq!(connack(&mut bench, &Connect { username, ..connect("durable", KEPT) }).await, answer);
+    }
+
+    // A burst of small users shares one overdraft.
+    let before = state_bytes(&bench, A);
+    let names = (0..200).map(|n| format!("device-{n}"));
+    greedy
+        .extend(names.map(|name| bench.dial(A, &Connect { username: Some(&name), ..connect(&name, KEPT) })));
+    bench.settle().await;
+    let growth = state_bytes(&bench, A) - before;
+    assert!((1_000..LIMIT_BYTES / 10).contains(&growth), "{growth} bytes");
+}
+
+#[tokio::test]
 async fn the_retained_messages_of_one_user_leave_memory_for_others() {
     let mut bench = small_node().await;
     bench.set_access(A, Access::new(true).with_authenticators(Chain::new(vec![Box::new(Believing)])));

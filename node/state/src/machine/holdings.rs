@@ -109,6 +109,11 @@ impl State {
         }
     }
 
+    /// What persistent sessions, and retained and delayed messages, would take if they shared nothing.
+    pub fn lasting_bytes(&self) -> usize {
+        self.sessions.persistent_bytes() + self.routing.retained.heap_bytes() + self.delayed.heap_bytes()
+    }
+
     /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages.
     pub fn charged_bytes(&self, owner: &Owner) -> usize {
         let of_sessions = match owner {

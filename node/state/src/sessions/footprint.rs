@@ -124,6 +124,8 @@ fn will_bytes(will: &Will) -> usize {
 pub(super) struct Footprints {
     allocated: usize,
     on_disconnect: usize,
+    /// What persistent sessions are charged, and their claims.
+    persistent: usize,
     by_user: UserTotals,
 }
 
@@ -133,6 +135,10 @@ impl Sessions {
         let sums = &mut self.footprints;
         sums.allocated = sums.allocated + after.allocated - before.allocated;
         sums.on_disconnect = sums.on_disconnect + after.on_disconnect - before.on_disconnect;
+        let persistent = |held: Held| {
+            if held.is_persistent { held.charged_bytes + CLAIM_BYTES + 2 * client.len() } else { 0 }
+        };
+        sums.persistent = sums.persistent + persistent(after.held) - persistent(before.held);
         self.charge_user(client, before.held.charged_bytes, after.held.charged_bytes);
         self.count(client, before.held, after.held);
     }
@@ -167,6 +173,10 @@ impl Sessions {
             + self.clean_subscriptions.table_bytes()
             + self.usage.heap_bytes()
             + self.places.heap_bytes()
+    }
+
+    pub(crate) fn persistent_bytes(&self) -> usize {
+        self.footprints.persistent
     }
 
     pub(crate) fn on_disconnect_bytes(&self) -> usize {

@@ -54,6 +54,7 @@ fn measure(case: &str, grow: impl FnOnce(&mut Rig)) -> Option<String> {
     let (real, estimate) = (ALLOCATED.get().wrapping_sub(before), total(&rig.state));
     let loaded = State::read(&mut bytes(&rig.state).as_slice(), Arc::default()).expect("a snapshot");
     assert_eq!(loaded.memory(), rig.state.memory(), "{case}");
+    assert_eq!(loaded.lasting_bytes(), rig.state.lasting_bytes(), "{case}");
     (estimate.abs_diff(real) > real / 5)
         .then(|| format!("{case}: {estimate} bytes counted, {real} allocated"))
 }
@@ -176,6 +177,7 @@ fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
         let incarnation = log_in(&mut rig, clean("c"), "bob");
         rig.release(1, "c", incarnation, WillFate::Discard);
         assert_eq!((rig.state.memory(), charged(&rig)), (StateMemory::default(), [0, 0]), "{kind}");
+        assert_eq!(rig.state.lasting_bytes(), 0, "{kind}");
     }
 }
 

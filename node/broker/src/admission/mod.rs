@@ -1,6 +1,8 @@
 //! Admission of lasting state. A request that would grow the state reserves the memory before it is proposed, and holds the
 //! reservation until it is applied. Memory differs between nodes, so `apply` cannot decide this.
 
+mod overdraft;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -10,11 +12,12 @@ use mqtt::{Publication, tenant, topic};
 use parking_lot::Mutex;
 use session::Conn;
 use state::{
-    Claim, Command, QuotaKey, QuotaRefusal, Refusal, RefusalCause, Resource, State, StateBudget,
+    Claim, Command, NodeId, QuotaKey, QuotaRefusal, Refusal, RefusalCause, Resource, State, StateBudget,
     Subscription, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
 use util::rate_limit::RateLimit;
 
+use self::overdraft::Overdraft;
 use crate::node::LocalNode;
 use crate::publish::delayed::final_topic;
 use crate::quotas::QuotaEnforcer;
@@ -48,9 +51,35 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 /// Memory for a request on its way through the log. `None`: the request adds none.
 pub(crate) type Reserved = Option<Reservation>;
 
+/// What a request adds.
+#[derive(Clone, Copy)]
+enum Growth {
+    /// A persistent session, or its subscriptions.
+    Session,
+    /// A retained or delayed message.
+    Message,
+    /// `of_conn`: what the connection's earlier ones cost. Anonymous clients have no other total.
+    CleanSubscriptions { of_conn: usize },
+    /// Users, and the wills of clean sessions. They get no overdraft.
+    Other,
+}
+
+#[derive(Default)]
+struct Overdrafts {
+    lasting: Overdraft,
+    clean: Overdraft,
+}
+
+impl Overdrafts {
+    fn observe(&mut self, budget: &Budget, state: &State, clean_bytes: u64) {
+        self.lasting.observe(state.lasting_bytes() as u64, budget.free, budget.max);
+        self.clean.observe(clean_bytes, budget.free_with_headroom, budget.max);
+    }
+}
+
 /// What an owner may add, in bytes.
 struct Room {
-    /// Its share of the budget, within its memory quotas.
+    /// Its share of the budget or of an overdraft, within its memory quotas.
     share: u64,
     /// The quota that bounds `share`, if one does.
     quota: Option<QuotaRefusal>,
@@ -65,21 +94,31 @@ struct Room {
     pending: u64,
 }
 
-/// The state that counts against the budgets, in bytes.
-struct Used {
-    total: u64,
-    /// The part that the other nodes do not hold: this node's subscriber index.
-    local: u64,
+/// A reading of the budget, in bytes. The member with the least room decides.
+struct Budget {
+    max: u64,
+    used: u64,
+    free: u64,
+    free_with_headroom: u64,
 }
 
-impl Used {
-    fn new(usage: &MemoryUsage, state: &State, local: u64) -> Self {
-        Self { total: usage.of_class(Class::State) + state.memory().on_disconnect as u64, local }
-    }
-
-    /// What is left of this node's budget `here`, and of the smallest other one, `there`.
-    fn free(&self, here: u64, there: u64) -> u64 {
-        here.saturating_sub(self.total).min(there.saturating_sub(self.total.saturating_sub(self.local)))
+impl Budget {
+    /// `local`: the state that the other nodes do not hold, which is this node's subscriber index.
+    fn new(usage: &MemoryUsage, state: &State, me: NodeId, local: u64) -> Self {
+        let (max, others) = (usage.max_budget(Class::State), state.cluster().state_budget_besides(me));
+        let used = usage.of_class(Class::State) + state.memory().on_disconnect as u64;
+        let free = |here: u64, there: u64| {
+            here.saturating_sub(used).min(there.saturating_sub(used.saturating_sub(local)))
+        };
+        // Other nodes report only their budgets, so a smaller one gets this node's proportion.
+        let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
+        let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
+        Self {
+            max: max.min(others.max),
+            used,
+            free: free(usage.budget(Class::State), others.current),
+            free_with_headroom: free(with_headroom(max), with_headroom(others.max)),
+        }
     }
 }
 
@@ -89,7 +128,9 @@ pub struct StateAdmission {
     index: Arc<IndexLock>,
     quotas: Arc<QuotaEnforcer>,
     /// Serializes grants, because one SUBSCRIBE may take all the room. It is taken after the state's lock.
-    granting: Mutex<()>,
+    granting: Mutex<Overdrafts>,
+    /// Its siblings are the grants from the overdrafts, whichever user got them, so that their sum is known.
+    overdrawn: Reservation,
     refused: AtomicU64,
     warnings: RateLimit,
     reports: RateLimit,
@@ -106,6 +147,7 @@ impl StateAdmission {
             index: index.clone(),
             quotas: quotas.clone(),
             granting: Mutex::default(),
+            overdrawn: node.memory.reservation(Category::Sessions, &Owner::Joint(Arc::default())),
             refused: AtomicU64::default(),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
             reports: RateLimit::new(REPORT_INTERVAL_MS),
@@ -121,8 +163,7 @@ impl StateAdmission {
     pub fn available_bytes(&self) -> u64 {
         let state = self.node.state();
         let local = self.index.read().heap_bytes() as u64;
-        let (usage, others) = (self.node.memory.usage(), state.cluster().state_budget_besides(self.node.me));
-        Used::new(&usage, &state, local).free(usage.budget(Class::State), others.current)
+        Budget::new(&self.node.memory.usage(), &state, self.node.me, local).free
     }
 
     /// Reports the size of the state to the memory account. This must precede the release of the reservations of the
@@ -131,6 +172,15 @@ impl StateAdmission {
         let memory = state.memory();
         self.node.memory.set(Category::Sessions, memory.sessions as u64);
         self.node.memory.set(Category::Retained, memory.retained as u64);
+    }
+
+    /// Keeps the overdrafts current while only the other nodes get requests.
+    pub(crate) fn observe(&self) {
+        let (state, index) = (self.node.state(), self.index.read());
+        let (local, clean_bytes) = (index.heap_bytes() as u64, index.charged_to_users() as u64);
+        drop(index);
+        let budget = Budget::new(&self.node.memory.usage(), &state, self.node.me, local);
+        self.granting.lock().observe(&budget, &state, clean_bytes);
     }
 
     /// Tells the other nodes how much replicated state this one has memory for, if that has changed.
@@ -153,7 +203,7 @@ impl StateAdmission {
         let state = self.node.state();
         let cost = state.settings().users_cost(users, is_rotation) as u64;
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
-        let reserved = self.reserve(&state, Category::Sessions, &Owner::Node, 0, take);
+        let reserved = self.reserve(&state, Growth::Other, &Owner::Node, take);
         drop(state);
         self.all_or_nothing(reserved, cost, &Owner::Node, "users")
     }
@@ -175,7 +225,8 @@ impl StateAdmission {
         }
         let owner = Owner::of_client(claim.user(), &claim.client);
         let may_use_headroom = is_transient && cost <= HEADROOM_PER_CONNECTION_BYTES;
-        let reserved = self.reserve(&state, Category::Sessions, &owner, 0, |room| {
+        let growth = if claim.expiry_s > 0 { Growth::Session } else { Growth::Other };
+        let reserved = self.reserve(&state, growth, &owner, |room| {
             if cost <= room.share || (may_use_headroom && cost <= room.headroom) { cost } else { 0 }
         });
         drop(state);
@@ -199,10 +250,9 @@ impl StateAdmission {
         };
         let costs: Vec<u64> = filters.iter().map(cost).collect();
         let of_conn = existing.map_or(0, Filters::cost);
-        let held = if user.is_none() { of_conn } else { 0 };
         drop(index);
         let mut admitted = Vec::with_capacity(costs.len());
-        let reserved = self.reserve(&state, Category::Sessions, &owner, held, |room| {
+        let reserved = self.reserve(&state, Growth::CleanSubscriptions { of_conn }, &owner, |room| {
             let allowance = HEADROOM_PER_CONNECTION_BYTES.saturating_sub(of_conn as u64);
             let most = room.share.max(room.headroom.max(room.clean_min).min(allowance));
             costs.iter().fold(0, |taken, cost| {
@@ -258,7 +308,7 @@ impl StateAdmission {
         };
         let costs: Vec<u64> = filters.iter().map(cost).collect();
         let mut admitted = Vec::with_capacity(costs.len());
-        let reserved = self.reserve(&state, Category::Sessions, &owner, 0, |room| {
+        let reserved = self.reserve(&state, Growth::Session, &owner, |room| {
             // A reservation covers at least three copies of a filter.
             let mut text = sessions.filter_bytes(client) as u64 + room.pending / 3;
             let mut taken = session_cost;
@@ -314,7 +364,7 @@ impl StateAdmission {
             _ => Owner::of_publisher(user, publication.publisher),
         };
         let take = |room: Room| if cost <= room.share { cost } else { 0 };
-        let reserved = self.reserve(state, Category::Retained, &owner, 0, take);
+        let reserved = self.reserve(state, Growth::Message, &owner, take);
         if reserved.is_none() {
             let quota = self.binding_quota(state, &owner);
             return Err(quota.map_or_else(|| RefusalCause::NoMemory.with_owner(owner), Refusal::from));
@@ -322,56 +372,67 @@ impl StateAdmission {
         Ok(reserved)
     }
 
-    /// Reserves what `take` returns. `anonymous_held`: the clean subscriptions of an anonymous client, which have no total.
+    /// Reserves what `take` returns.
     fn reserve(
         &self,
         state: &State,
-        category: Category,
+        growth: Growth,
         owner: &Owner,
-        anonymous_held: usize,
         take: impl FnOnce(Room) -> u64,
     ) -> Reserved {
         let index = self.index.read();
-        let of_clean = if let Owner::User(user) = owner { index.charged_bytes(user) } else { anonymous_held };
-        let (local, held) = (index.heap_bytes() as u64, state.charged_bytes(owner) + of_clean);
+        let of_clean = match (owner, growth) {
+            (Owner::User(user), _) => index.charged_bytes(user),
+            (_, Growth::CleanSubscriptions { of_conn }) => of_conn,
+            _ => 0,
+        };
+        let (local, clean_bytes) = (index.heap_bytes() as u64, index.charged_to_users() as u64);
         let tenant = if let Owner::Tenant(name) = owner { Some(&**name) } else { owner.tenant() };
         let of_tenant = tenant
             .map_or(0, |name| state.tenant_charged_bytes(name) + index.tenant_charged_bytes(name) as u64);
         drop(index);
-        let others = state.cluster().state_budget_besides(self.node.me);
+        let category = if let Growth::Message = growth { Category::Retained } else { Category::Sessions };
         let mut reservation = self.node.memory.reservation(category, owner);
 
-        let _granting = self.granting.lock();
+        let mut overdrafts = self.granting.lock();
         let usage = self.node.memory.usage();
-        let used = Used::new(&usage, state, local);
-        let (max, pending) = (usage.max_budget(Class::State), reservation.held_by_owner());
+        let budget = Budget::new(&usage, state, self.node.me, local);
+        overdrafts.observe(&budget, state, clean_bytes);
+        let (pending, overdrawn) = (reservation.held_by_owner(), self.overdrawn.held_by_owner());
+        let own = (state.charged_bytes(owner) + of_clean) as u64 + pending;
         let of_tenant = of_tenant + reservation.held_by_outermost();
         let user = if let Owner::User(name) = owner { Some(QuotaKey::user(name)) } else { None };
-        let usages =
-            [user.zip(Some(held as u64 + pending)), tenant.map(QuotaKey::tenant).zip(Some(of_tenant))];
+        let usages = [user.zip(Some(own)), tenant.map(QuotaKey::tenant).zip(Some(of_tenant))];
+        // Any pending grant from an overdraft may be this owner's.
         let quotas = usages.into_iter().flatten().filter_map(|(key, used)| {
-            Some((state.settings().quota(key, Resource::MemoryBytes)?.saturating_sub(used), key))
+            Some((state.settings().quota(key, Resource::MemoryBytes)?.saturating_sub(used + overdrawn), key))
         });
         // Charges ignore sharing, so they can add up to more than there is.
-        let own = (held as u64 + pending).min(used.total);
-        let held = held_within_tenant(own, of_tenant).min(used.total);
-        let (least_max, overdraft) = (max.min(others.max), usage.free_with_overdraft());
-        // Other nodes report only their budgets, so a smaller one gets this node's proportion.
-        let spare = usage.limit.saturating_sub(max) as f64 / max.max(1) as f64;
-        let with_headroom = |max: u64| max.saturating_add((max as f64 * spare * HEADROOM_FRACTION) as u64);
-        let share = share_of(used.free(usage.budget(Class::State), others.current), held);
-        let left_to_others = least_max / LEFT_TO_OTHERS_DIVISOR;
-        let committed = (own + left_to_others).max(of_tenant.min(used.total) + left_to_others / 2);
-        let headroom = share_of(used.free(with_headroom(max), with_headroom(others.max)), held);
+        let own = own.min(budget.used);
+        let held = held_within_tenant(own, of_tenant).min(budget.used);
+        let within_budget = share_of(budget.free, held);
+        // Client IDs are free, so an anonymous client cannot be told from a flood.
+        let overdraft = match user.and(Some(growth)) {
+            Some(Growth::Session | Growth::Message) => overdrafts.lasting.room(held, overdrawn),
+            Some(Growth::CleanSubscriptions { .. }) => overdrafts.clean.room(held, overdrawn),
+            Some(Growth::Other) | None => 0,
+        };
+        let share = within_budget.max(overdraft.min(usage.free(Class::Connection)));
+        let left_to_others = budget.max / LEFT_TO_OTHERS_DIVISOR;
+        let committed = (own + left_to_others).max(of_tenant.min(budget.used) + left_to_others / 2);
+        let (headroom, node_free) = (share_of(budget.free_with_headroom, held), usage.free_with_overdraft());
         let quota = quotas.min().filter(|(left, _)| *left <= share);
         let bytes = take(Room {
             share: quota.map_or(share, |(left, _)| left),
             quota: quota.map(|(_, key)| key.refusal(Resource::MemoryBytes)),
-            headroom: headroom.min(least_max.saturating_sub(committed)).min(overdraft),
-            clean_min: (least_max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(overdraft),
-            session_text: least_max / SESSION_DIVISOR,
+            headroom: headroom.min(budget.max.saturating_sub(committed)).min(node_free),
+            clean_min: (budget.max / CLEAN_MIN_DIVISOR).saturating_sub(local + pending).min(node_free),
+            session_text: budget.max / SESSION_DIVISOR,
             pending,
         });
+        if within_budget < bytes && bytes <= share {
+            reservation = self.overdrawn.sibling();
+        }
         reservation.resize(bytes);
         (bytes > 0).then_some(reservation)
     }
@@ -379,7 +440,7 @@ impl StateAdmission {
     /// The quota that leaves the owner less memory than the budget does.
     fn binding_quota(&self, state: &State, owner: &Owner) -> Option<QuotaRefusal> {
         let mut quota = None;
-        self.reserve(state, Category::Sessions, owner, 0, |room| {
+        self.reserve(state, Growth::Session, owner, |room| {
             quota = room.quota;
             0
         });
