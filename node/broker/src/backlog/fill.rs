@@ -93,7 +93,7 @@ impl Backlogs {
         is_applied
     }
 
-    /// A shared subscription gets its own copy of each message that it reads, which stays in memory until it is consumed.
+    /// What a shared subscription reads goes through the log, and stays in memory until it is consumed.
     fn is_wanted(&self, consumer: &ConsumerId) -> bool {
         let ConsumerId::Group(filter) = consumer else { return true };
         self.queue_budget.may_prefetch() || self.node.state().shared().has_connected_member(filter)

@@ -41,8 +41,9 @@ impl QueueBudget {
         used >= self.bytes()
     }
 
+    /// Sharing a payload does not help here: each copy still goes through the log.
     pub fn may_prefetch(&self) -> bool {
-        self.queues.footprint_bytes() < self.bytes() / PREFETCH_DIVISOR
+        self.queues.footprint_bytes() + self.queues.saved_bytes() < self.bytes() / PREFETCH_DIVISOR
     }
 
     /// Whether the queues endanger the node. Each may hold one message of any size beyond the budget, and those add up.

@@ -229,7 +229,7 @@ async fn a_message_passed_on_to_a_dead_node_goes_to_another() {
     }
 }
 
-/// A copy of the stored message for each group would take twice the node's memory.
+/// The stored messages of all groups would take twice the node's memory.
 #[tokio::test]
 async fn groups_that_consume_nothing_leave_their_messages_on_disk() {
     const LIMIT_BYTES: u64 = 10_000_000;
@@ -239,7 +239,7 @@ async fn groups_that_consume_nothing_leave_their_messages_on_disk() {
         let broker = bench.broker(A).clone();
         let mut idle = bench.client(A, "idle", KEPT).await;
         for n in 0..200 {
-            idle.subscribe(&format!("$share/{n}/t"), Q1);
+            idle.subscribe(&format!("$share/g/{n}"), Q1);
             bench.settle().await;
         }
         if !is_connected {
@@ -248,8 +248,11 @@ async fn groups_that_consume_nothing_leave_their_messages_on_disk() {
         let mut publisher = bench.client(A, "publisher", 0).await;
         bench.outcome(A, Command::Pressure(state::Pressure { memory: true, ..Default::default() })).await;
         for bytes in [20_000, 100_000] {
-            publisher.publish("t", &"x".repeat(bytes), Q1);
-            bench.settle().await;
+            for n in 0..200 {
+                publisher.publish(&n.to_string(), &"x".repeat(bytes), Q1);
+                bench.settle().await;
+                broker.backlogs.store().flush().expect("a store in memory");
+            }
         }
         broker.node.memory.set_limit(LIMIT_BYTES);
         broker.backlogs.queue_budget.update();
@@ -265,7 +268,7 @@ async fn groups_that_consume_nothing_leave_their_messages_on_disk() {
         let used = broker.node.queue_memory.footprint_bytes();
         assert!((bytes_max / 4..bytes_max).contains(&used), "connected: {is_connected}, {used} bytes");
         if !is_connected {
-            let mut worker = bench.subscriber(A, "worker", 0, "$share/99/t", Q1).await;
+            let mut worker = bench.subscriber(A, "worker", 0, "$share/g/99", Q1).await;
             refill(&mut bench).await;
             assert_eq!(worker.take().len(), 2);
         }

@@ -29,6 +29,7 @@ pub struct QueueMemory {
     held_bytes: AtomicU64,
     /// The same, rounded up to the allocator's size classes.
     block_bytes: AtomicU64,
+    saved_bytes: AtomicU64,
     references: AtomicU64,
     /// A broadcast is held once, but has an entry in every queue.
     entry_bytes: AtomicU64,
@@ -50,6 +51,11 @@ impl QueueMemory {
         self.held_bytes.load(Ordering::Relaxed)
     }
 
+    /// What they would take in addition if they shared no payloads.
+    pub fn saved_bytes(&self) -> u64 {
+        self.saved_bytes.load(Ordering::Relaxed)
+    }
+
     /// Entries whose message is in the store.
     pub fn references(&self) -> u64 {
         self.references.load(Ordering::Relaxed)
@@ -65,8 +71,8 @@ impl QueueMemory {
 
     /// Adds or removes a holder of an inline message. Returns whether no other one holds it.
     #[inline]
-    fn is_only_holder(&self, body: &Body, change: i32) -> bool {
-        let Some(message) = shareable(body) else { return true };
+    fn is_only_holder(&self, body: &Body, is_shared: bool, change: i32) -> bool {
+        let Some(message) = shareable(body, is_shared) else { return true };
         let address = Arc::as_ptr(message).addr();
         let mut holders = self.holders.lock();
         let before = holders.remove(&address).unwrap_or(0);
@@ -98,7 +104,7 @@ pub(crate) struct QueuedMessage {
     memory: Arc<QueueMemory>,
     size_bytes: usize,
     pub(super) received: Received,
-    /// It came through a shared subscription. Only snapshots of format 1 need that.
+    /// It came through a shared subscription.
     pub(super) is_shared: bool,
     pub(super) body: Body,
     /// Set if a `$reader` subscription has queued it.
@@ -129,9 +135,11 @@ impl QueuedMessage {
         let size_bytes = body.size_bytes();
         if let Body::Inline(_) = body {
             memory.messages.fetch_add(1, Ordering::Relaxed);
-            if memory.is_only_holder(&body, 1) {
+            if memory.is_only_holder(&body, is_shared, 1) {
                 memory.held_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
                 memory.block_bytes.fetch_add(heap::block(size_bytes) as u64, Ordering::Relaxed);
+            } else {
+                memory.saved_bytes.fetch_add(size_bytes as u64, Ordering::Relaxed);
             }
         } else {
             memory.references.fetch_add(1, Ordering::Relaxed);
@@ -184,9 +192,11 @@ impl Drop for QueuedMessage {
         }
         if let Body::Inline(_) = self.body {
             self.memory.messages.fetch_sub(1, Ordering::Relaxed);
-            if self.memory.is_only_holder(&self.body, -1) {
+            if self.memory.is_only_holder(&self.body, self.is_shared, -1) {
                 self.memory.held_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);
                 self.memory.block_bytes.fetch_sub(heap::block(self.size_bytes) as u64, Ordering::Relaxed);
+            } else {
+                self.memory.saved_bytes.fetch_sub(self.size_bytes as u64, Ordering::Relaxed);
             }
         } else {
             self.memory.references.fetch_sub(1, Ordering::Relaxed);

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use mqtt::Message;
 
 use self::memory::Received;
+use self::payloads::Interner;
 use crate::backlog::feeds::Feeds;
 use crate::{Body, Cluster};
 
@@ -42,6 +43,7 @@ pub(crate) use spill::Spill;
 pub(crate) struct Queues {
     pub feeds: Feeds,
     memory: Arc<QueueMemory>,
+    payloads: Interner,
     /// The time of a message that arrives now.
     now: Received,
 }

@@ -123,14 +123,14 @@ impl Queue {
 impl Queues {
     /// A session's entry for a stored message.
     pub(crate) fn entry_of(&self, filled: &Filled) -> Entry {
-        Entry::new(self.message_of(filled, false), filled.qos, filled.retain, filled.ids.as_slice().into())
+        let message =
+            QueuedMessage::new(filled.body.clone(), Received::At(filled.received_ms), false, &self.memory);
+        Entry::new(message, filled.qos, filled.retain, filled.ids.as_slice().into())
     }
 
-    fn shared_entry_of(&self, filled: &Filled, full: &Arc<str>) -> Entry {
-        Entry::shared(&self.message_of(filled, true), filled.qos, filled.retain, 0, full, 0)
-    }
-
-    fn message_of(&self, filled: &Filled, is_shared: bool) -> Arc<QueuedMessage> {
-        QueuedMessage::new(filled.body.clone(), Received::At(filled.received_ms), is_shared, &self.memory)
+    fn shared_entry_of(&mut self, filled: &Filled, full: &Arc<str>) -> Entry {
+        let body = self.payloads.intern_recent(filled.body.clone(), true);
+        let message = QueuedMessage::new(body, Received::At(filled.received_ms), true, &self.memory);
+        Entry::shared(&message, filled.qos, filled.retain, 0, full, 0)
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::Extra;
 use super::memory::{QueuedMessage, Received};
-use super::payloads::{Content, FirstItems, shareable};
+use super::payloads::{FirstItems, Interner, shareable};
 use super::{Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
 use crate::{Address, Body, Offset, QueueSeq, ReaderTag};
@@ -101,7 +101,7 @@ impl QueueEncoder {
                     Received::At(ms) => Some(ms),
                     Received::NoLaterThan(_) => None,
                 };
-                let shared = self.first_items.as_mut().zip(shareable(&message.body));
+                let shared = self.first_items.as_mut().zip(shareable(&message.body, message.is_shared));
                 let same_as = shared.and_then(|(first_items, shared)| first_items.earlier(shared, next));
                 let body = match same_as {
                     Some(_) => Body::Stored {
@@ -165,8 +165,8 @@ pub(crate) struct QueueDecoder {
     messages: Vec<Arc<QueuedMessage>>,
     /// Interns the filters of shared subscriptions.
     groups: HashSet<Arc<str>, RandomState>,
-    /// Interns retained messages, which format 1 repeats for every queue.
-    payloads: HashSet<Content, RandomState>,
+    /// Format 1 repeats a message for every queue.
+    payloads: Interner,
 }
 
 impl QueueDecoder {
@@ -178,12 +178,9 @@ impl QueueDecoder {
         clock_ms: u64,
     ) -> Result<(), Corruption> {
         let MessageItem { is_shared, received_ms, body, reader, same_as } = item;
-        let body = match (same_as, shareable(&body)) {
-            (Some(earlier), _) => self.numbered(earlier)?.body.clone(),
-            (None, Some(message)) => {
-                Body::Inline(Arc::clone(&self.payloads.get_or_insert(Content(Arc::clone(message))).0))
-            }
-            (None, None) => body,
+        let body = match same_as {
+            Some(earlier) => self.numbered(earlier)?.body.clone(),
+            None => self.payloads.intern(body, is_shared),
         };
         let received = received_ms.map_or(Received::NoLaterThan(clock_ms), Received::At);
         self.messages.push(QueuedMessage::tagged(body, received, is_shared, reader, &queues.memory));

@@ -88,8 +88,8 @@ impl Queue {
         let mut found = Spillable { oldest_ms: u64::MAX, ..Spillable::default() };
         for queued in self.entries().filter(|entry| entry.spillable().is_some()).map(Entry::message) {
             // The retained store usually holds one of the references to a shareable message.
-            let replays =
-                shareable(&queued.body).map_or(1, |message| (Arc::strong_count(message) - 1).max(1));
+            let replays = shareable(&queued.body, queued.is_shared)
+                .map_or(1, |message| (Arc::strong_count(message) - 1).max(1));
             found.bytes += queued.size_bytes() as u64;
             found.own_bytes += (queued.size_bytes() / (replays * Arc::strong_count(queued))) as u64;
             found.oldest_ms = found.oldest_ms.min(queued.received_ms());
