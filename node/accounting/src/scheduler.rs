@@ -82,10 +82,14 @@ impl ReadScheduler {
     ) -> ReadSlot {
         let min_bytes = PAGE_MIN_BYTES.min(max_bytes);
         let mut slot = self.acquire(owner, lane).await;
-        if page.try_grow(min_bytes).is_err() && !page.is_starved() {
+        let mut has_room = page.try_grow(min_bytes).is_ok();
+        while !has_room && !page.is_starved() {
             drop(slot);
             page.grow(min_bytes).await;
             slot = self.acquire(owner, lane).await;
+            // Thousands of waiters fit with the minimum, but the reads ahead may each have kept a far larger record.
+            page.resize(0);
+            has_room = page.room() > 0 || page.try_grow(min_bytes).is_ok();
         }
         page.resize(max_bytes.min(min_bytes.saturating_add(page.room())));
         slot
@@ -212,5 +216,39 @@ mod tests {
             drop(read.await);
         }
         assert!((PAGE_MIN_BYTES..1 << 20).contains(&page.bytes()), "{}", page.bytes());
+    }
+
+    #[tokio::test]
+    async fn reads_that_waited_for_memory_stop_once_large_records_have_used_it_up() {
+        const RECORD_BYTES: u64 = 1 << 20;
+        let (scheduler, account) = (Arc::<ReadScheduler>::default(), MemoryAccount::new(100 << 20));
+        let budget = account.usage().budget(Class::Buffer);
+        let mut other = account.reservation(Category::Replays, &Owner::Node);
+        other.resize(budget);
+        let (sender, mut pages) = tokio::sync::mpsc::unbounded_channel();
+        for _ in 0..50 {
+            let (scheduler, mut page, sender) = (scheduler.clone(), other.sibling(), sender.clone());
+            let mut read = Box::pin(async move {
+                let _slot =
+                    scheduler.acquire_with_memory(&Owner::Node, Lane::Scan, &mut page, PAGE_MIN_BYTES).await;
+                page.resize(RECORD_BYTES);
+                sender.send((page.held_by_owner(), page)).expect("a receiver");
+            });
+            assert!(poll(read.as_mut()).is_none());
+            tokio::spawn(read);
+        }
+        let slots = take_free_slots(&scheduler, Lane::Scan);
+        other.resize(0);
+        while other.held_by_owner() < 50 * PAGE_MIN_BYTES {
+            tokio::task::yield_now().await;
+        }
+        drop(slots);
+        while !scheduler.scans.lock().waiters.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        for _ in 0..50 {
+            let (held, _page) = pages.recv().await.expect("every read finishes");
+            assert!(held <= budget + RECORD_BYTES, "{held} of {budget} bytes");
+        }
     }
 }

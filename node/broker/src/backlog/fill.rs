@@ -62,10 +62,8 @@ impl Backlogs {
         }
     }
 
-    async fn propose_page(self: &Arc<Self>, advance: Advance, mut memory: Reservation) -> bool {
-        let inline = advance.entries.iter().filter(|entry| matches!(entry.body, Body::Inline(_)));
-        let bytes: usize = inline.map(|entry| entry.body.size_bytes()).sum();
-        memory.resize((bytes + size_of_val(&advance.entries[..])) as u64);
+    async fn propose_page(self: &Arc<Self>, advance: Advance, memory: Reservation) -> bool {
+        let bytes = payload_bytes(&advance);
         let (owner, messages) = (self.owner_of(&advance.consumer), advance.entries.len());
         let must_wait =
             move |this: &Self| bytes as u64 > 2 * UNDER_PRESSURE.bytes && this.queue_budget.is_overdrawn();
@@ -106,7 +104,7 @@ impl Backlogs {
     ) -> (io::Result<Option<Advance>>, Reservation) {
         let owner = self.owner_of(&consumer);
         if !matches!(consumer, ConsumerId::Session(_)) {
-            let read = move |this: &Self, memory: &mut Reservation| this.next_page(&consumer, memory.bytes());
+            let read = move |this: &Self, memory: &mut Reservation| this.next_page(&consumer, memory);
             return self.read_page(&owner, Lane::Indexed, memory_for(page), read).await;
         }
         // A session's page keeps no payloads, so the read slots bound its memory. If it waited for more, others' stalled
@@ -114,7 +112,7 @@ impl Backlogs {
         let mut memory = self.node.memory.reservation(Category::Replays, &owner);
         let read = move |this: &Self| {
             memory.resize(memory_for(page).min(memory.room().max(SESSION_PAGE_MIN_BYTES)));
-            (this.next_page(&consumer, memory.bytes()), memory)
+            (this.next_page(&consumer, &mut memory), memory)
         };
         self.read_for(&owner, read).await
     }
@@ -155,10 +153,10 @@ impl Backlogs {
         }
     }
 
-    /// Blocks.
-    fn next_page(&self, consumer: &ConsumerId, memory_bytes: u64) -> io::Result<Option<Advance>> {
+    /// Sizes the page by `memory`, and resizes that to what it has read before the next read starts. Blocks.
+    fn next_page(&self, consumer: &ConsumerId, memory: &mut Reservation) -> io::Result<Option<Advance>> {
         let Some(page) = self.page_for(consumer) else { return Ok(None) };
-        let divisor = memory_for(page).div_ceil(memory_bytes.max(1)).max(1);
+        let divisor = memory_for(page).div_ceil(memory.bytes().max(1)).max(1);
         let page = Size { messages: page.messages.div_ceil(divisor), bytes: page.bytes.div_ceil(divisor) };
         let page = self.queue_budget.fit(page, self.filling.lock().len());
         let Some(mut backlog) = self.node.state().backlog(consumer) else { return Ok(None) };
@@ -172,7 +170,9 @@ impl Backlogs {
             evictor.enforce(&mut backlog, &limits);
         }
         self.heads.with(consumer, |heads| backlog.fill_with(page, &*self.store, heads))?;
-        Ok(Some(backlog.into_advance()))
+        let advance = backlog.into_advance();
+        memory.resize((payload_bytes(&advance) + size_of_val(&advance.entries[..])) as u64);
+        Ok(Some(advance))
     }
 
     /// Reads the first of these messages for a client, and more while its owner has memory. Keep the reservation as long
@@ -221,6 +221,11 @@ impl Backlogs {
         }
         loaded
     }
+}
+
+fn payload_bytes(advance: &Advance) -> usize {
+    let inline = advance.entries.iter().filter(|entry| matches!(entry.body, Body::Inline(_)));
+    inline.map(|entry| entry.body.size_bytes()).sum()
 }
 
 /// The memory that reading a page takes. No more than [`LOAD_BYTES`] of its payloads are kept at a time.
