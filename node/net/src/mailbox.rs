@@ -1,5 +1,6 @@
 //! Requests of other threads to an event loop.
 
+use std::collections::HashSet;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -88,8 +89,18 @@ impl Mailbox {
         }
     }
 
+    /// Keeps only the first write of each connection, which covers all that was appended so far. A repeated one would find
+    /// newer bytes during a steady fan-out, so each turn would take longer than the last, and none would read meanwhile.
     pub fn take(&self) -> Vec<ToLoop> {
-        std::mem::take(&mut *self.letters.lock())
+        let mut letters = std::mem::take(&mut *self.letters.lock());
+        let mut seen = HashSet::new();
+        for letter in &mut letters {
+            if let ToLoop::Write(tokens) = letter {
+                seen.reserve(tokens.len());
+                tokens.retain(|token| seen.insert(*token));
+            }
+        }
+        letters
     }
 
     /// Whether there are no letters. If so, the loop may sleep, and the next letter wakes it.
@@ -141,5 +152,23 @@ mod tests {
         mailbox.wakes_up();
         post();
         assert!(!is_woken(), "it had another reason to wake up");
+    }
+
+    #[test]
+    fn a_turn_writes_each_connection_once_however_often_it_was_asked() {
+        let poll = Poll::new().expect("a poll");
+        let waker = Waker::new(poll.registry(), Token(0)).expect("a waker");
+        let mailbox = Mailbox::new(waker, Context::new(Limits::default(), Arc::new(FakeService::default())));
+        for _turn in 0..2 {
+            for connection in [2, 1, 2, 1, 3] {
+                assert!(mailbox.request_write(Token(connection)) && mailbox.request_write(Token(2)));
+                mailbox.post(ToLoop::Attend(Token(connection)));
+            }
+            let writes = mailbox.take().into_iter().flat_map(|letter| match letter {
+                ToLoop::Write(tokens) => tokens,
+                _ => Vec::new(),
+            });
+            assert_eq!(writes.collect::<Vec<_>>(), [2, 1, 3].map(Token));
+        }
     }
 }
