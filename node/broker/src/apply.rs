@@ -31,7 +31,7 @@ impl Replica for Applier {
             let outcomes = entry::apply(self, index, term, &pack)?;
             let is_live = outcomes.is_some() && !self.0.is_recovering();
             if is_live {
-                self.0.connect.flushes.applied(index, &pack);
+                self.0.flushes.applied(index, &pack);
             }
             self.0.node.lease.applied(index, is_live && pack.commands.iter().any(others_wait_for));
             Ok(outcomes)

@@ -47,6 +47,7 @@ use crate::connect::ConnectHandler;
 use crate::connect::disconnect::DisconnectHandler;
 use crate::connect::drain::Drainer;
 use crate::connect::events::ConnectionEvents;
+use crate::connect::flush::Flushes;
 use crate::connect::rebalance::Rebalancer;
 use crate::deliver::Dispatcher;
 use crate::deliver::consumer::Consumers;
@@ -128,6 +129,7 @@ pub struct Broker {
     pub subscriptions: Arc<Subscriptions>,
     pub presubscriptions: Arc<Presubscriptions>,
     pub disconnect: Arc<DisconnectHandler>,
+    pub flushes: Arc<Flushes>,
     pub drain: Arc<Drainer>,
     pub rebalancer: Arc<Rebalancer>,
     pub backlogs: Arc<Backlogs>,
@@ -184,6 +186,7 @@ impl Broker {
         );
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
+        let flushes = Flushes::new(&node);
         Arc::new(Self {
             connect: ConnectHandler::new(
                 &node,
@@ -196,6 +199,7 @@ impl Broker {
                 &queues,
                 &events,
                 &pacer,
+                &flushes,
             ),
             disconnect: DisconnectHandler::new(
                 &node,
@@ -215,6 +219,7 @@ impl Broker {
             recovering: AtomicBool::new(true),
             node,
             observers,
+            flushes,
             log_ins,
             acl,
             admission,

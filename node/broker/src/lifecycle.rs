@@ -104,7 +104,7 @@ impl Broker {
                 }
             }
             self.check_lease();
-            self.connect.flushes.expire();
+            self.flushes.expire();
             self.publisher.expire_held_wills();
             self.publisher.direct_pacer.write_off_stuck();
             self.queues.flush_progress();

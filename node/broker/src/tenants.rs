@@ -84,6 +84,7 @@ fn forget(broker: &Broker, departed: &Departed) {
         shared: _,
         connect: _,
         recovering: _,
+        flushes: _,
         tenants: _,
     } = broker;
     node.drops.forget(departed);

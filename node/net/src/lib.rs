@@ -16,6 +16,7 @@ mod mailbox;
 mod pipe;
 pub mod proxy;
 mod quick_ack;
+mod read_barrier;
 mod refused;
 mod server;
 mod slot;

@@ -23,6 +23,7 @@ use super::listener::{Listener, ListenerOptions};
 use super::listener_limits::AcceptLimiter;
 use super::mailbox::{Mailbox, ToLoop};
 use super::quick_ack::QuickAcks;
+use super::read_barrier::PendingBarriers;
 use super::refused::Refused;
 use super::slot::{Buffers, Progress, Reading, Setup, Slot};
 use super::slots::Slots;
@@ -67,6 +68,7 @@ pub(super) struct Loop {
     deferred: Deferred,
     /// Connections whose events were ignored while they waited. All are read in the next turn.
     resumed: Vec<Token>,
+    barriers: PendingBarriers,
     /// Sockets in order of arrival. Some of them still wait for their CONNECT.
     half_open: HalfOpen,
     /// The part of [`Metric::Handshakes`] that belongs to this loop.
@@ -123,6 +125,7 @@ impl Loop {
             wheel: Wheel::new(),
             deferred: Deferred::default(),
             resumed: Vec::new(),
+            barriers: PendingBarriers::default(),
             half_open: HalfOpen::default(),
             handshakes: 0,
             pending: 0,
@@ -178,6 +181,11 @@ impl Loop {
             }
             self.read_resumed();
             self.run_deferred();
+            if !self.barriers.is_empty() {
+                // What the reads have batched must precede the callbacks.
+                self.flush();
+                self.barriers.advance(events.iter().count(), EVENTS_PER_TURN);
+            }
             self.accept();
             for letter in self.mailbox.take() {
                 self.handle_message(letter);
@@ -201,6 +209,7 @@ impl Loop {
     fn timeout(&self) -> Option<Duration> {
         let busy = !self.deferred.is_empty()
             || !self.resumed.is_empty()
+            || !self.barriers.is_empty()
             || self.accepts_at_ms().is_some_and(|at_ms| at_ms <= self.now_ms)
             || !self.mailbox.may_sleep();
         if busy {
@@ -639,6 +648,9 @@ impl Loop {
                 if let Ok(address) = ready.and_then(|()| stream.peer_addr()) {
                     self.adopt(TcpStream::from_std(stream), canonical(address), &ListenerOptions::new(kind));
                 }
+            }
+            ToLoop::Barrier(barrier) => {
+                self.barriers.push(barrier, self.slots.len() + self.listeners.len() + 1)
             }
             ToLoop::Listen(mut listener) => {
                 let token = Token(self.listeners.len() + 1);

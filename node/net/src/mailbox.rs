@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use session::Context;
 
 use super::listener::{Kind, Listener};
+use super::read_barrier::ReadBarrier;
 use super::tls::Stepped;
 use super::turn_timer::TurnTimer;
 
@@ -31,6 +32,7 @@ pub(super) enum ToLoop {
         stream: TcpStream,
         kind: Kind,
     },
+    Barrier(Arc<ReadBarrier>),
     Listen(Listener),
     /// Whether listeners accept. If not, connections wait in the system's backlog.
     Accepting(bool),

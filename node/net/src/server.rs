@@ -16,6 +16,7 @@ use super::listener::{Bound, Kind, Listener, ListenerOptions, Offered};
 use super::listener_limits::AcceptLimiter;
 use super::loops::Loop;
 use super::mailbox::{Mailbox, ToLoop};
+use super::read_barrier::ReadBarrier;
 use super::tls::Step;
 
 /// At least this many steps of TLS handshakes may wait, even if few clients may be half-open: the steps of
@@ -102,6 +103,15 @@ impl Server {
     /// The longest turn of any loop since the last call.
     pub fn longest_turn(&self) -> Duration {
         self.mailboxes.iter().map(|mailbox| mailbox.drift.take()).max().unwrap_or_default()
+    }
+
+    /// Calls `passed`, on any thread, once every loop has read the sockets that are readable now. It does not wait for a
+    /// connection that is throttled or has used up its share of a turn.
+    pub fn after_reads(&self, passed: Box<dyn FnOnce() + Send>) {
+        let barrier = ReadBarrier::new(passed);
+        for mailbox in &self.mailboxes {
+            mailbox.post(ToLoop::Barrier(barrier.clone()));
+        }
     }
 
     /// Sets whether connections are accepted. If not, they wait in the system's backlog.

@@ -63,6 +63,10 @@ impl Slots {
         pages.flat_map(|(page, slots)| slots.iter().map(move |(at, slot)| (page * PAGE + at, slot)))
     }
 
+    pub fn len(&self) -> usize {
+        self.pages.iter().map(Slab::len).sum()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.pages.iter().all(Slab::is_empty)
     }

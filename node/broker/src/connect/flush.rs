@@ -1,7 +1,8 @@
 //! Waits until the commands that another node has proposed so far are applied here. A node's commands reach the log in
-//! order, so its answer to [`Command::Flush`] follows all of them.
+//! order, so its answer to [`Command::Flush`] follows all of them. It first reads its sockets, where a DISCONNECT may
+//! be waiting for a busy event loop.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use crate::node::LocalNode;
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Resume = Box<dyn FnOnce() + Send>;
+type AfterReads = Box<dyn Fn(Resume) + Send + Sync>;
 
 struct Waiter {
     node: NodeId,
@@ -24,15 +26,21 @@ struct Waiter {
 }
 
 /// This node's unanswered flush requests.
-pub(crate) struct Flushes {
+pub struct Flushes {
     node: Arc<LocalNode>,
     /// Oldest first. There is at most one for each connection.
     waiters: Mutex<Vec<Waiter>>,
+    after_reads: OnceLock<AfterReads>,
 }
 
 impl Flushes {
     pub(crate) fn new(node: &Arc<LocalNode>) -> Arc<Self> {
-        Arc::new(Self { node: node.clone(), waiters: Mutex::default() })
+        Arc::new(Self { node: node.clone(), waiters: Mutex::default(), after_reads: OnceLock::new() })
+    }
+
+    /// `after_reads` calls back once the event loops have read their sockets. Only the first call has an effect.
+    pub fn set_read_barrier(&self, after_reads: AfterReads) {
+        self.after_reads.get_or_init(|| after_reads);
     }
 
     /// Calls `resume` when `node` has answered, after [`FLUSH_TIMEOUT`], or when this node's epoch has ended.
@@ -61,7 +69,12 @@ impl Flushes {
             }
         }
         if is_requested && self.node.is_alive() {
-            self.node.log.propose_detached(Command::Flushed { upto: index });
+            let node = self.node.clone();
+            let answer = move || node.log.propose_detached(Command::Flushed { upto: index });
+            match self.after_reads.get() {
+                Some(after_reads) => after_reads(Box::new(answer)),
+                None => answer(),
+            }
         }
     }
 

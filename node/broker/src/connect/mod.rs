@@ -82,7 +82,7 @@ pub(crate) struct ConnectHandler {
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
     pacer: Arc<Pacer>,
-    pub flushes: Arc<Flushes>,
+    flushes: Arc<Flushes>,
     /// Connections whose claim is on its way through the log, by connection id.
     claiming: Mutex<BTreeMap<u64, Arc<Conn>>>,
 }
@@ -100,6 +100,7 @@ impl ConnectHandler {
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
         pacer: &Arc<Pacer>,
+        flushes: &Arc<Flushes>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -112,7 +113,7 @@ impl ConnectHandler {
             queues: queues.clone(),
             events: events.clone(),
             pacer: pacer.clone(),
-            flushes: Flushes::new(node),
+            flushes: flushes.clone(),
             claiming: Mutex::default(),
         })
     }

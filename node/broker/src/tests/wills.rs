@@ -148,6 +148,27 @@ async fn disconnect_discards_the_will_although_connect_is_read_first() {
     assert_eq!((new.take(), wills(&bench)), (vec!["CONNACK 00".to_owned()], 0));
 }
 
+/// DISCONNECT is still in the socket when the old node applies the flush.
+#[tokio::test]
+async fn disconnect_discards_the_will_although_its_event_loop_is_slow() {
+    for (old_node, expiry_s) in [(A, 0), (A, KEPT), (B, 0), (B, KEPT)] {
+        let mut bench = start().await;
+        let (sender, barriers) = std::sync::mpsc::channel();
+        bench
+            .broker(old_node)
+            .flushes
+            .set_read_barrier(Box::new(move |passed| sender.send(passed).expect("awaited")));
+        let mut old = bench.connected(old_node, &device(expiry_s)).await;
+        let mut new = bench.dial(B, &device(expiry_s));
+        bench.settle().await;
+        assert!(new.take().is_empty());
+        old.send(&DISCONNECT);
+        barriers.try_iter().for_each(|passed| passed());
+        bench.settle().await;
+        assert_eq!((new.take().len(), new.is_closed(), wills(&bench)), (1, false, 0), "expiry {expiry_s}");
+    }
+}
+
 #[tokio::test]
 async fn a_node_that_hangs_delays_a_takeover_only_until_the_timeout() {
     let mut bench = start().await;
@@ -158,7 +179,7 @@ async fn a_node_that_hangs_delays_a_takeover_only_until_the_timeout() {
     assert!(new.take().is_empty());
     tokio::time::pause();
     tokio::time::advance(FLUSH_TIMEOUT).await;
-    bench.broker(B).connect.flushes.expire();
+    bench.broker(B).flushes.expire();
     bench.settle().await;
     assert_eq!((new.take(), wills(&bench)), (vec!["CONNACK 00".to_owned()], 1));
 }

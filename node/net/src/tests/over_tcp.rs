@@ -95,6 +95,20 @@ fn from_publisher_to_subscriber_across_loops() {
 }
 
 #[test]
+fn a_read_barrier_follows_what_the_sockets_have_received() {
+    let running = start(Kind::Tcp, Limits::default(), 3);
+    for round in 0..100 {
+        let mut clients: Vec<_> = (0..6).map(|i| connect(&running, &v311(&format!("c{i}")))).collect();
+        clients.iter_mut().for_each(|client| client.write_all(&[0xe0, 0]).expect("reads"));
+        let ((sender, passed), context) = (std::sync::mpsc::channel(), running.context.clone());
+        running.server.after_reads(Box::new(move || {
+            sender.send(context.counters.get(Metric::Connections)).expect("awaited");
+        }));
+        assert_eq!(passed.recv_timeout(Duration::from_secs(10)), Ok(0), "round {round}");
+    }
+}
+
+#[test]
 fn a_fan_out_that_all_loops_write_arrives_in_order() {
     const COUNT: u16 = 20;
     let running = start(Kind::Tcp, Limits::default(), 3);

@@ -289,6 +289,11 @@ impl Node {
             server.open(bound).map_err(StartError::Runtime)?;
         }
         let server = Arc::new(server);
+        let loops = Arc::downgrade(&server);
+        member.broker.flushes.set_read_barrier(Box::new(move |passed| match loops.upgrade() {
+            Some(server) => server.after_reads(passed),
+            None => passed(),
+        }));
         let watched = Watched {
             overload: self.monitors.overload.clone(),
             context,
