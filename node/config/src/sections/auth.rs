@@ -24,7 +24,7 @@ section! {
         scram_users_file: Option<PathBuf> = None;
         /// Iteration count of stored SCRAM-SHA-256 verifiers. Higher values slow down offline password
         /// guessing, but also every SCRAM login. Applies to newly set passwords; weaker verifiers are
-        /// upgraded at the next password login. 0: store no verifier.
+        /// upgraded at the next password login. 0: store no verifier. Other values: at least 4096.
         #[applies(Reload)]
         scram_iterations: u32 = ITERATIONS_DEFAULT, zero_or(ITERATIONS_MIN..=ITERATIONS_MAX);
         /// Authentication methods, tried in order until one recognizes the client. certificate: a client

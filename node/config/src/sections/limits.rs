@@ -110,17 +110,17 @@ section! {
         session_expiry_max_s: u32 = 2_592_000;
         /// This node's disk budget for the backlogs of all persistent sessions, shared subscriptions, streams, work queues
         /// and cluster flows, with their index, in bytes. An alarm is raised at 80%; `mqtt.session_queue_full` controls what
-        /// happens at 100%. 0: half of the volume, or less if other data has filled it.
+        /// happens at 100%. 0: half of the volume, or less if other data has filled it. Other values: at least 1 MiB.
         max_backlog_bytes: u64 = 0, zero_or(1_048_576..=1_125_899_906_842_624);
         /// Maximum queued QoS 1 and 2 messages per persistent session, including those in flight. 0: limited
         /// only by the disk budget.
         max_session_queued_messages: u32 = 0, range(0..=100_000_000);
         /// Maximum queued bytes per persistent session; a single message may exceed it. 0: limited only by
-        /// the disk budget.
+        /// the disk budget. Other values: at least 64 KiB.
         max_session_queued_bytes: u64 = 0, zero_or(65_536..=1_099_511_627_776);
         /// Memory for the queued messages of connected consumers, in bytes. Beyond it, new messages spill to
         /// disk even for consumers that are only slightly behind. 0: a fifth of the memory limit, at most 256
-        /// MiB.
+        /// MiB. Other values: at least 1 MiB.
         max_queue_memory_bytes: u64 = 0, zero_or(1_048_576..=1_099_511_627_776);
         /// Maximum queued QoS 1 and 2 messages per clean session.
         #[applies(NewConnections)]
