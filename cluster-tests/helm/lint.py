@@ -173,8 +173,8 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"dashboard": ANNOTATED}, f"{DASHBOARD} metadata annotations a", "b"),
     ({"dashboard": ANNOTATED}, f"{DASHBOARD} spec tls", None),
     # There is a suitable test for all listeners.
-    ({}, f"{TEST} containers rookery args 3 2", "--url=mqtt://rookery-0.rookery-peers.mqtt.svc:1883"),
-    (TLS_ALONE, f"{TEST} containers rookery args 3 2", "--url=mqtts://rookery.mqtt.svc:8883"),
+    ({}, f"{TEST} containers rookery args -3 2", "--url=mqtt://rookery-0.rookery-peers.mqtt.svc:1883"),
+    (TLS_ALONE, f"{TEST} containers rookery args -3 2", "--url=mqtts://rookery.mqtt.svc:8883"),
     ("production", f"{TEST} containers rookery args -1 1", "status"),
     ("proxied", f"{TEST} containers rookery args -1 1", "status"),
     (PROXY, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL value", "true"),

@@ -27,6 +27,17 @@ def run(release: Release) -> None:
             seconds = (logged_at(log, "this node serves clients") - logged_at(log, "starting node=")).total_seconds()
             note(f"served after {seconds:.1f} s")
             expect(seconds <= LIMIT_S, f"{pod} served {seconds:.1f} s after its start")
+    with step("helm test, while the cache has the old address of rookery-0"):
+        helm_test_with_stale_address(release)
+
+
+def helm_test_with_stale_address(release: Release) -> None:
+    # If the entry has just expired, `helm test` caches a new one for the next attempt.
+    for _ in range(3):
+        if "retrying" in release.helm("test", "--logs"):
+            return
+        release.replace_pod("rookery-0")
+    raise Failed("helm test never resolved the old address, so this proves nothing")
 
 
 def logged_at(log: str, message: str) -> datetime:

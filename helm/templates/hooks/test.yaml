@@ -37,7 +37,9 @@ If nodes accept only TLS, both use a name that the certificate has.
     (concat (list "mqtt" "sub" $last "--count=1" "--within=10s") $login (list $topic))
     (concat (list "mqtt" "pub" $first "--retain") $login (list $topic ""))) }}
 {{- end }}
-{{- $pod := include "rookery.commandPod" (dict "root" . "commands" $steps "credentials" true "volumes" $volumes) | fromYaml }}
+{{- /* After a rollout, DNS caches keep a pod's old address, typically for 30 s. */}}
+{{- $pod := include "rookery.commandPod" (dict "root" . "commands" $steps "credentials" true "volumes" $volumes
+    "retryOn" "4,6" "retryFor" "1m") | fromYaml }}
 # A Pod that stays, since `helm test --logs` reads the log of the Pod with the hook's name.
 apiVersion: v1
 kind: Pod
