@@ -52,6 +52,8 @@ impl Postgres {
         for setting in ["listen_addresses=127.0.0.1", "unix_socket_directories=", "fsync=off"] {
             command.args(["-c", setting]);
         }
+        // A killed server would leak its POSIX segments in /dev/shm. These files are deleted with the sandbox.
+        command.args(["-c", "dynamic_shared_memory_type=mmap"]);
         command.args(arguments);
         let server = Server::start("PostgreSQL", sandbox, address, command, |address| {
             run(address, "SELECT 1").is_ok()
