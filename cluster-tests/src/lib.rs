@@ -2,9 +2,9 @@
 //! client, and bookkeeping that compares what was acknowledged with what arrived. Each file in `tests/` tests one
 //! property.
 
+pub mod args;
 pub mod attack;
 pub mod backlog;
-pub mod bench;
 pub mod clients;
 pub mod cluster;
 pub mod conformance;

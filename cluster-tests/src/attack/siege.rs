@@ -14,7 +14,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::crowd::{has_ended, push};
 use super::{Crowd, Process, malformed};
-use crate::bench::{at_least, duration};
+use crate::args::{at_least, duration};
 use crate::cluster::Cluster;
 use crate::load::{Steady, low_priority, own_thread};
 use crate::mqtt::{Options, connect};

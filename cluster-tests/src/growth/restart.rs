@@ -34,7 +34,7 @@ pub struct Grown {
 }
 
 /// Bytes of the files in a directory.
-pub(super) fn size_of(dir: &Path) -> u64 {
+pub fn size_of(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|e| e.metadata().ok()).map(|m| m.len()).sum()
 }

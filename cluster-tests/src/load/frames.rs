@@ -83,7 +83,7 @@ pub enum Frame {
 }
 
 /// The lengths of the fixed header and of the whole packet at the front of `buf`, once that header is complete.
-pub(crate) fn lengths(buf: &[u8]) -> Option<(usize, usize)> {
+pub fn lengths(buf: &[u8]) -> Option<(usize, usize)> {
     let (mut length, mut header) = (0, 1);
     loop {
         let byte = *buf.get(header)?;

@@ -65,7 +65,7 @@ impl Read for Socket {
 
 impl Link {
     /// Opens the layers on a connected socket that blocks.
-    pub(crate) fn open(target: Transport, mut tcp: std::net::TcpStream) -> io::Result<Self> {
+    pub fn open(target: Transport, mut tcp: std::net::TcpStream) -> io::Result<Self> {
         let mut tls = None;
         if let Transport::Tls(address) | Transport::Wss(address) = target {
             let mut client =
@@ -100,7 +100,7 @@ impl Link {
         Link { socket, tls, frames: None, framed: Vec::new(), is_drained: false }
     }
 
-    pub(crate) fn tcp(&self) -> &TcpStream {
+    pub fn tcp(&self) -> &TcpStream {
         &self.socket.tcp
     }
 
@@ -110,18 +110,18 @@ impl Link {
     }
 
     /// The socket, for an event queue. It does not block any more.
-    pub(crate) fn polled(&mut self) -> io::Result<&mut TcpStream> {
+    pub fn polled(&mut self) -> io::Result<&mut TcpStream> {
         SockRef::from(&self.socket.tcp).set_nonblocking(true)?;
         Ok(&mut self.socket.tcp)
     }
 
     /// Whether something waits until the socket is writable.
-    pub(crate) fn waits(&self) -> bool {
+    pub fn waits(&self) -> bool {
         !self.framed.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
     /// Writes as many of the packets in `out` as the socket accepts. The rest stays there or here.
-    pub(crate) fn send(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
+    pub fn send(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
         let out = if self.frames.is_some() {
             frame(out, &mut self.framed);
             out.clear();

@@ -12,7 +12,7 @@
 
 mod engine;
 mod fleet;
-pub(crate) mod frames;
+pub mod frames;
 mod idle;
 mod jobs;
 mod link;
@@ -45,7 +45,7 @@ pub use fleet::{Counters, Credentials, Devices, Fleet, FleetConfig, Reconnect};
 pub use idle::Idle;
 pub use jobs::{Jobs, WorkerForm, Workers};
 pub use link::Link;
-pub(crate) use priority::{low_priority, own_thread};
+pub use priority::{low_priority, own_thread};
 pub use probe::Probe;
 pub use publisher::Publisher;
 pub use sequence::Sequence;

@@ -7,7 +7,7 @@ mod watch;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::bench::at_least;
+use crate::args::at_least;
 use crate::cluster::Cluster;
 use crate::load::{CpuTimer, Devices, Fleet, Steady, low_priority};
 use crate::report::{Table, ms, quantile, seconds};

@@ -1,0 +1,211 @@
+//! One trial: a fresh cluster in containers, a workload, the bystander, and the restarts afterwards.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use cluster_tests::cluster::{Cluster, Setup};
+use cluster_tests::faults::ContainerLimits;
+use cluster_tests::mqtt::{Client, Publish};
+use cluster_tests::wait;
+
+use super::bystander::{self, Bystander};
+use super::crowd::{self, Schedule};
+use super::greedy;
+use super::monitor::{self, Sample, anonymous_bytes};
+use super::outcome::{NodeOutcome, Outcome};
+use super::site::{Site, login};
+use super::tally::Tally;
+use super::workload::Workload;
+
+const NODES: usize = 3;
+/// Small, so that a workload reaches the limits within seconds.
+const LIMITS: ContainerLimits = ContainerLimits { memory_bytes: 384 << 20, volume_bytes: 1 << 30 };
+/// The limit that a node derives from its container.
+pub const MEMORY_LIMIT_BYTES: u64 = LIMITS.memory_bytes / 5 * 4;
+const SETTINGS: [&str; 4] = [
+    // A debug build of the harness would override this default.
+    "cluster.raft_threads=0",
+    // So that a short trial has snapshots, and a node that was down needs one.
+    "cluster.snapshot_log_bytes=16777216",
+    "cluster.kept_log_bytes=1048576",
+    "auth.no_match=allow",
+];
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
+const SLOW_DISK_IOPS: u32 = 40;
+
+pub struct Rig {
+    cluster: Cluster,
+    /// Node numbers: the first leader, the follower with the clients, and the spare follower.
+    roles: [usize; NODES],
+    scale: f64,
+}
+
+impl Rig {
+    pub fn start(scale: f64) -> io::Result<Self> {
+        let settings = SETTINGS.map(String::from).into();
+        let setup = Setup { container: Some(LIMITS), settings, ..Setup::default() };
+        let mut cluster = Cluster::set_up(NODES, setup).map_err(io::Error::other)?;
+        let leader = cluster.leader();
+        let roles = [0, 1, 2].map(|offset| (leader - 1 + offset) % NODES + 1);
+        let rig = Rig { cluster, roles, scale };
+        for filter in ["#", "$presence/#"] {
+            rig.site().command(&["rules", "add", &format!("allow user * any {filter}")])?;
+        }
+        Ok(rig)
+    }
+
+    fn site(&self) -> Site<'_> {
+        let (cluster, [leader, busy, spare]) = (&self.cluster, self.roles);
+        Site {
+            mqtt: cluster.mqtt(busy),
+            transports: cluster.transports(busy),
+            api: cluster.api(busy),
+            leader_mqtt: cluster.mqtt(leader),
+            leader_transports: cluster.transports(leader),
+            spare: cluster.container(spare),
+            scale: self.scale,
+            tenant: None,
+        }
+    }
+
+    fn metric(&self, i: usize, name: &str) -> Option<u64> {
+        Sample::take(self.cluster.pid(i), self.cluster.api(i))?.metric(name)
+    }
+
+    /// The highest term of the nodes that answer.
+    fn term(&self) -> u64 {
+        (1..=NODES).filter_map(|i| self.metric(i, "rookery_term")).max().unwrap_or(0)
+    }
+
+    pub fn run(&mut self, workload: &Workload, length: Duration) -> io::Result<Outcome> {
+        let (site, cluster, first_term) = (self.site(), &self.cluster, self.term());
+        let idle_bytes = self.roles.map(|i| anonymous_bytes(cluster.pid(i)));
+        let has_tenants = workload.has("tenant", "yes");
+        let within = |tenant| if has_tenants { site.add_tenant(tenant) } else { Ok(site) };
+        let calm = within("calm")?;
+        calm.add_users(&[bystander::USER.into()])?;
+        greedy::prepare(within(greedy::TENANT)?, workload)?;
+        let bystander = Bystander::start(calm)?;
+        let keys =
+            if has_tenants { greedy::add_keys(site).into_iter().map(Some).collect() } else { vec![None] };
+        let monitors = self.roles.map(|i| monitor::watch(cluster.pid(i), cluster.api(i)));
+        let is_disk_slow = workload.has("spare_disk", "slow");
+        site.spare.throttle_writes(is_disk_slow.then_some(SLOW_DISK_IOPS)).map_err(io::Error::other)?;
+
+        // By role. Unlike the metrics, this is available from a stalled node.
+        let mut peaks = [0; NODES];
+        let schedule = Schedule { begin: Instant::now(), length };
+        let greedy: io::Result<Vec<Tally>> = thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (index, crowd) in workload.0.iter().enumerate() {
+                threads.push(scope.spawn(move || crowd::run(site, crowd, index, schedule)));
+                for key in keys.iter().filter(|_| crowd.choice("api") != "none") {
+                    threads.push(
+                        scope.spawn(move || {
+                            Ok(greedy::call_api(site, key.as_deref(), crowd, schedule.at(1.0)))
+                        }),
+                    );
+                }
+            }
+            // All connections end with the workload, and what follows from that is measured too.
+            while Instant::now() < schedule.at(1.1) || !threads.iter().all(|thread| thread.is_finished()) {
+                for (peak, i) in peaks.iter_mut().zip(self.roles) {
+                    *peak = anonymous_bytes(cluster.pid(i)).max(*peak);
+                }
+                wait::pass(SAMPLE_INTERVAL);
+            }
+            let panicked = |_| Err(io::Error::other("a crowd panicked"));
+            threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
+        });
+        site.spare.throttle_writes(None).map_err(io::Error::other)?;
+        let mut samples = monitors.map(|monitor| monitor.stop());
+        // A node whose disk is slow may withdraw, as long as the others serve.
+        samples[2].has_lost_lease &= !is_disk_slow;
+        let bystander = bystander.finish();
+        let terms = samples.iter().filter_map(|samples| samples.last.metric("rookery_term"));
+        let elections = terms.fold(self.term(), u64::max).saturating_sub(first_term);
+
+        let mut nodes = Vec::new();
+        for (role, samples) in samples.into_iter().enumerate() {
+            let i = self.roles[role];
+            nodes.push(NodeOutcome {
+                title: format!("n{i}, {}", ["leader", "clients", "spare"][role]),
+                idle_bytes: idle_bytes[role],
+                peak_bytes: peaks[role].max(samples.peak.anonymous_bytes),
+                samples,
+                exit: self.cluster.node(i).exit_status(),
+                oom_kills: self.cluster.container(i).oom_kills(),
+            });
+        }
+        let restart = nodes.iter().all(|node| node.exit.is_none()).then(|| self.restart_all());
+        Ok(Outcome { nodes, elections, bystander, greedy: greedy?, restart })
+    }
+
+    /// Returns the most memory that a node took.
+    fn restart_all(&mut self) -> io::Result<u64> {
+        let [leader, busy, spare] = self.roles;
+        self.cluster.kill9(spare);
+        self.outrun_the_log(leader);
+        let mut peak = self.await_ready(&[spare])?;
+        [leader, busy].into_iter().for_each(|i| self.cluster.kill9(i));
+        peak = peak.max(self.await_ready(&[leader, busy])?);
+        Ok(peak)
+    }
+
+    /// Publishes until a node has written two more snapshots, so that its log no longer has what a stopped node lacks. It
+    /// gives up if the cluster refuses or is too slow: the stopped node then catches up from the log.
+    fn outrun_the_log(&self, i: usize) {
+        let written = || self.metric(i, "rookery_snapshots_written_total");
+        let Ok(mut client) = Client::connect(self.cluster.mqtt(i), &login(bystander::USER, "filler")) else {
+            return;
+        };
+        let filler = Publish {
+            topic: "filler".into(),
+            payload: vec![0; 900_000],
+            qos: 1,
+            retain: true,
+            id: 1,
+            ..Publish::default()
+        };
+        let wanted = written().map(|before| before + 2);
+        wait::within(RESTART_TIMEOUT / 6, || {
+            let mut send = || client.send_publish(&filler).and_then(|()| client.next_puback(RESTART_TIMEOUT));
+            (!(0..8).all(|_| send().is_ok_and(|ack| ack.code < 0x80)) || written() >= wanted).then_some(())
+        });
+    }
+
+    /// Starts stopped nodes, and returns the most memory that one took until all were ready.
+    fn await_ready(&mut self, nodes: &[usize]) -> io::Result<u64> {
+        nodes.iter().for_each(|i| self.cluster.node(*i).spawn());
+        let mut peak = 0;
+        let result = wait::within(RESTART_TIMEOUT, || {
+            let mut is_ready = true;
+            for &i in nodes {
+                let node = self.cluster.node(i);
+                if let Some(exit) = node.exit_status() {
+                    return Some(Err(format!("n{i} died at its restart ({exit})")));
+                }
+                peak = anonymous_bytes(node.pid()).max(peak);
+                is_ready &= node.answers("/readyz");
+            }
+            is_ready.then_some(Ok(peak))
+        });
+        let late = || Err(format!("nodes {nodes:?} were not ready {RESTART_TIMEOUT:?} after their restart"));
+        result.unwrap_or_else(late).map_err(io::Error::other)
+    }
+
+    pub fn save_logs(&mut self, directory: &Path, name: &str, outcome: Option<&Outcome>) -> io::Result<()> {
+        fs::create_dir_all(directory)?;
+        for (role, i) in self.roles.into_iter().enumerate() {
+            let file = |extension: &str| directory.join(format!("{name}-n{i}.{extension}"));
+            fs::copy(self.cluster.node(i).log_file(), file("log"))?;
+            if let Some(NodeOutcome { samples, .. }) = outcome.map(|outcome| &outcome.nodes[role]) {
+                fs::write(file("peak.prom"), &samples.peak.metrics)?;
+                fs::write(file("end.prom"), &samples.last.metrics)?;
+            }
+        }
+        Ok(())
+    }
+}
