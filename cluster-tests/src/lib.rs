@@ -8,6 +8,7 @@ pub mod backlog;
 pub mod clients;
 pub mod cluster;
 pub mod conformance;
+pub mod expected;
 pub mod failover;
 pub mod faults;
 pub mod growth;

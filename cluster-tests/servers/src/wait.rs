@@ -1,6 +1,6 @@
 //! Waits for conditions instead of fixed times.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const POLL: Duration = Duration::from_millis(10);
 
@@ -40,4 +40,9 @@ pub fn pass(time: Duration) {
 #[expect(clippy::disallowed_methods, reason = "the one place that polls")]
 pub fn pause() {
     std::thread::sleep(POLL);
+}
+
+/// Milliseconds since the Unix epoch, as nodes report times.
+pub fn wall_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64
 }

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use hdrhistogram::Histogram;
 use mio::{Events, Interest, Poll, Token};
-
-use util::histogram::Histogram;
 
 use super::frames::{Frame, Stamp, Template, connect_frame, connect_persistent_frame, split};
 use super::idle::{connect_all, subscribe_all};
@@ -92,7 +91,7 @@ pub struct Engine {
     due: usize,
     sent: usize,
     delivered: u64,
-    latency: Histogram,
+    latency: Histogram<u64>,
     /// Set for bystanders, which record every delivery, check the order of messages, and skip most of the messages that
     /// were due during a delay.
     pub(super) arrivals: Option<Vec<Arrival>>,
@@ -164,7 +163,7 @@ impl Engine {
             due: 0,
             sent: 0,
             delivered: 0,
-            latency: Histogram::new(),
+            latency: Histogram::new(2).expect("a valid precision"),
             arrivals: None,
         })
     }
@@ -201,7 +200,7 @@ impl Engine {
 
     /// End-to-end latency since the last measurement began, which includes the stragglers after [`Self::finish`].
     pub fn latency(&self, share: f64) -> Duration {
-        Duration::from_micros(self.latency.quantile(share))
+        Duration::from_micros(self.latency.value_at_quantile(share))
     }
 
     /// Reconnects all subscribers that are [`Subscribed::Away`] at once, and measures until they have every message.
@@ -239,14 +238,14 @@ impl Engine {
         pids: &[u32],
         work: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<Measured> {
-        self.latency.clear();
+        self.latency.reset();
         let (cpu, delivered, start) = (CpuTimer::start(pids), self.delivered, Instant::now());
         work(self)?;
         Ok(Measured {
             delivered: self.delivered - delivered,
             seconds: start.elapsed().as_secs_f64(),
-            p50_us: self.latency.quantile(0.5),
-            p99_us: self.latency.quantile(0.99),
+            p50_us: self.latency.value_at_quantile(0.5),
+            p99_us: self.latency.value_at_quantile(0.99),
             broker_cpu_s: cpu.seconds(),
         })
     }
@@ -416,7 +415,7 @@ impl Engine {
                 if let Some(sent_us) = publisher.sent_us.pop_front() {
                     publisher.delivered += 1;
                     self.delivered += 1;
-                    self.latency.record(self.now_us.saturating_sub(sent_us));
+                    self.latency += self.now_us.saturating_sub(sent_us);
                 }
                 self.ready.push(p);
             }
@@ -447,7 +446,7 @@ impl Engine {
 
     fn deliver(&mut self, stamp: Stamp) {
         self.delivered += 1;
-        self.latency.record(self.now_us.saturating_sub(stamp.sent_us));
+        self.latency += self.now_us.saturating_sub(stamp.sent_us);
         let p = stamp.publisher as usize;
         if let Shape::FanOut(_) = self.job.shape {
             // Numbers are relative to the oldest message in flight.

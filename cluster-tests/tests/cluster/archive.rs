@@ -9,10 +9,9 @@ use cluster_tests::backlog::{MIB, Series, connect, files_below, resume, short_lo
 use cluster_tests::cluster::{Cluster, cli};
 use cluster_tests::http;
 use cluster_tests::mqtt::Options;
-use cluster_tests::wait::{self, eventually};
+use cluster_tests::wait::{self, eventually, wall_ms};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use util::env::wall_ms;
 
 use crate::dashboard::wait_for_alarm;
 

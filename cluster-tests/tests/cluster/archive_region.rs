@@ -9,13 +9,12 @@ use cluster_tests::backlog::{connect, files_below, resume};
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
 use cluster_tests::faults::SmallDisk;
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::wait::{self, eventually};
+use cluster_tests::wait::{self, eventually, wall_ms};
 use cluster_tests::worker::Worker;
 use cluster_tests::{http, tls};
 use serde_json::Value;
 use tempfile::TempDir;
 use test_servers::{HostFeature, S3};
-use util::env::wall_ms;
 
 use crate::archive::{SOON, archived, refused, run, status_when};
 use crate::dashboard::wait_for_alarm;

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use ::cli::verbs::{Prints, VERBS};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT, binary, rookery, signal};
+use cluster_tests::expected::{Prints, VERBS};
 use cluster_tests::mqtt::{Client, Options};
 use cluster_tests::tools::repository;
 use cluster_tests::wait::eventually;
@@ -67,11 +67,11 @@ impl Operator {
 
     /// Records that a command was tried and returns its kind of output.
     #[track_caller]
-    fn note(&mut self, verb: &str, args: Vec<String>, input: &str) -> Prints {
-        let found = VERBS.iter().find(|(name, _)| *name == verb);
+    fn note(&mut self, verb: &str, args: Vec<String>, input: &str) -> &'static Prints {
+        let found = VERBS.get_key_value(verb);
         let (name, prints) = found.unwrap_or_else(|| panic!("there is no rookery {verb}"));
         self.tried.insert(name, (args, input.to_owned()));
-        *prints
+        prints
     }
 
     fn type_in(&self, args: &[String], input: &str) -> CommandOutput {
@@ -100,7 +100,7 @@ impl Operator {
             lines.collect::<Result<_, _>>().unwrap_or_else(|error| panic!("{verb}: {error}: {stdout}"));
         let schema = Schema::of(verb);
         documents.iter().for_each(|document| schema.expect(document));
-        if VERBS.iter().any(|(name, prints)| *name == verb && matches!(prints, Prints::Lines(_))) {
+        if VERBS.get(verb) == Some(&Prints::Lines) {
             return documents.into();
         }
         let [document] = &documents[..] else { panic!("{verb} prints more than a document: {stdout}") };
@@ -453,7 +453,7 @@ fn every_command(form_: Form) {
     operator.note("serve", Vec::new(), "");
     operator.expect_all(4, "cannot reach the node at 127.0.0.1:");
 
-    let missing: Vec<_> = VERBS.iter().filter(|(verb, _)| !operator.tried.contains_key(verb)).collect();
+    let missing: Vec<_> = VERBS.keys().filter(|verb| !operator.tried.contains_key(verb.as_str())).collect();
     assert!(missing.is_empty(), "never tried: {missing:?}");
 }
 

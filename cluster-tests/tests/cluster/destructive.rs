@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use ::cli::verbs::VERBS;
 use cluster_tests::backlog::{connect, corrupt};
 use cluster_tests::cluster::{Cluster, rookery};
+use cluster_tests::expected::VERBS;
 use cluster_tests::mqtt::{Client, Options, Props};
 use cluster_tests::wait::eventually;
 use cluster_tests::{fresh, http};
@@ -419,7 +419,7 @@ impl Lab {
         let in_cases = CASES.iter().filter_map(|case| Some(case.command?.0));
         let classified: BTreeSet<&str> =
             in_cases.chain(HARMLESS_COMMANDS.iter().chain(REFUSING_COMMANDS).copied()).collect();
-        let verbs = VERBS.iter().map(|(verb, _)| *verb);
+        let verbs = VERBS.keys().map(String::as_str);
         let verbs: BTreeSet<&str> =
             verbs.filter(|verb| !verb.ends_with(" ls") && !verb.ends_with(" show")).collect();
         let difference: Vec<_> = verbs.symmetric_difference(&classified).collect();

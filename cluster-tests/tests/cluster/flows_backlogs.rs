@@ -1,13 +1,13 @@
 //! What waits for a flow is kept through changes of the flow and of the cluster, as it was published.
 
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, cli};
 use cluster_tests::fresh;
 use cluster_tests::mqtt::{Client, Options, Props, Publish};
 use cluster_tests::servers::{Answer, Hook, Postgres, Redis};
-use cluster_tests::wait::{eventually, pass};
+use cluster_tests::wait::{eventually, pass, wall_ms};
 use serde_json::Value;
 
 use crate::flows::{ARRIVES, Secrets, flow, status};
@@ -15,17 +15,13 @@ use crate::flows::{ARRIVES, Secrets, flow, status};
 /// Publishes that are under way at the same time.
 const IN_FLIGHT: u64 = 500;
 
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64
-}
-
 /// Publishes `{"n": …, "sent": …}` for each number, and checks that all are acknowledged with success.
 fn publish(at: SocketAddr, topic: &str, numbers: std::ops::Range<u64>, qos: u8) {
     let mut client = Client::connect(at, &Options::v5("source")).expect("connects");
     for first in numbers.clone().step_by(IN_FLIGHT as usize) {
         let some = first..numbers.end.min(first + IN_FLIGHT);
         for n in some.clone() {
-            let payload = format!(r#"{{"n": {n}, "sent": {}}}"#, now_ms()).into_bytes();
+            let payload = format!(r#"{{"n": {n}, "sent": {}}}"#, wall_ms()).into_bytes();
             let (id, props) = (if qos > 0 { client.take_id() } else { 0 }, Props::default());
             let message = Publish { topic: topic.into(), payload, qos, retain: false, dup: false, id, props };
             client.send_publish(&message).expect("sent");
@@ -79,7 +75,7 @@ fn both_guarantees_keep_the_same_messages_with_the_time_of_their_publish() {
     publish(cluster.mqtt(2), &topic, 0..500, 0);
     publish(cluster.mqtt(2), &topic, 500..1_000, 1);
     hooks.iter().for_each(|(name, _)| wait_for_backlog(cluster.api(3), name, 100));
-    let queued_ms = now_ms();
+    let queued_ms = wall_ms();
     for (name, hook) in &hooks {
         eventually("the backlog has an age", ARRIVES, || {
             (status(api, name)["oldest_ms"].as_u64() > Some(1_000)).then_some(())
@@ -222,7 +218,7 @@ fn a_backlog_survives_its_node(count: u64, drains_within: Duration) {
     cluster.wait_up(reader, false);
     assert_eq!(listed(), count);
 
-    let repaired_ms = now_ms();
+    let repaired_ms = wall_ms();
     database.server.restart();
     eventually("the backlog drains", drains_within, || {
         pass(Duration::from_millis(200));

@@ -1,6 +1,8 @@
 //! Tests of real clusters with real processes, one module per property. They share one program, because linking takes
 //! longer than compiling them.
 //!
+//! They do not link the product, so editing it does not rebuild them. `node/tests/cluster/` has the few that must.
+//!
 //! They run with every change. `#[ignore = "release: why"]` leaves a test to `scripts/test all`.
 
 mod access;
@@ -45,7 +47,6 @@ mod exactly_once;
 mod failover;
 mod failover_report;
 mod failover_test;
-mod floor;
 mod flows;
 mod flows_backlogs;
 mod flows_circles;
@@ -86,7 +87,6 @@ mod overload;
 mod partitions;
 mod password_rotation;
 mod pauses;
-mod peers;
 mod presence;
 mod presubscription;
 mod probes;

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::{Cluster, PATIENT, rookery};
+use cluster_tests::expected::TENANT_ITEM_KINDS;
 use cluster_tests::http;
 use cluster_tests::login::{NOT_AUTHORIZED, connect};
 use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
@@ -239,11 +240,7 @@ fn a_removed_tenant_leaves_no_trace_in_the_api_a_backup_or_its_successor() {
         assert_eq!(device.publish_with(topic, NAME, 1, true, props.clone()).expect("PUBACK"), 0);
     }
     let contents = root.get(&format!("tenants/{NAME}/contents"));
-    assert_eq!(
-        contents["contents"].as_array().map(Vec::len),
-        Some(state::TenantItem::ALL.len()),
-        "{contents}"
-    );
+    assert_eq!(contents["contents"].as_array().map(Vec::len), Some(TENANT_ITEM_KINDS), "{contents}");
 
     let (key_file, file) = (cluster.path().join("key"), cluster.path().join("backup"));
     fs::write(&key_file, &root.key).expect("written");

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::backlog::{MIB, Series, connect, short_log, stored_bytes};
 use cluster_tests::cluster::cli::{rookery, run_json};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
+use cluster_tests::expected::{FEATURE_LEVEL, SERVING_LEVEL};
 use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
 use cluster_tests::servers::{Answer, Hook};
@@ -18,7 +19,6 @@ use cluster_tests::traffic::{Arrivals, Collector, Traffic};
 use cluster_tests::worker::Worker;
 use cluster_tests::{fresh, http, wait};
 use serde_json::json;
-use state::{FEATURE_LEVEL, SERVING_LEVEL};
 
 use self::api_keys::ApiKeys;
 use self::tenant::Tenant;

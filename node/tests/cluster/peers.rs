@@ -8,10 +8,11 @@ use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, cli};
 use cluster_tests::fresh;
 use cluster_tests::http::document;
 use cluster_tests::mqtt::{Client, Options};
-use cluster_tests::peers::{Stolen, call_without_certificate, keys_file};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::eventually;
 use serde_json::Value;
+
+use crate::peer_callers::{Stolen, call_without_certificate, keys_file};
 
 const DRAIN: Duration = Duration::from_secs(60);
 const SOON: Duration = Duration::from_secs(20);
