@@ -1,8 +1,9 @@
-// People decide who may connect, and what they may do. Each test leaves the nodes as they were, for the other files.
+// People decide who may connect, and what they may do. Each test leaves the nodes as they were.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
+import { test } from './select.js';
 import { mock, cluster, ownCluster, stop } from './servers.js';
 
 const servers = {};

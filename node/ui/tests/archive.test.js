@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { overflowing } from './checks.js';
+import { test } from './select.js';
 import { ownCluster } from './servers.js';
 
 after(end);

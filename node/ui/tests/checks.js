@@ -1,8 +1,8 @@
 // Checks that hold for every page.
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
-import { test } from 'node:test';
 import { open } from './browser.js';
+import { test } from './select.js';
 
 const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js');
 

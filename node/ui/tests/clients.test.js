@@ -1,9 +1,10 @@
 // People find a client, learn what is wrong with it, and act.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
 import { silent } from './mqtt.js';
+import { test } from './select.js';
 import { mock, cluster, stop } from './servers.js';
 
 const servers = {};

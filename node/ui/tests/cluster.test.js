@@ -1,8 +1,9 @@
 // What people do with the page, on real nodes.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { member, ready } from './checks.js';
+import { test } from './select.js';
 import { cluster, run, stop } from './servers.js';
 
 let nodes;

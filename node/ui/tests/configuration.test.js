@@ -1,10 +1,11 @@
-// Listeners and the running configuration. These nodes get an API key and one is killed, so no other file shares them.
+// Listeners and the running configuration.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
 import { silent } from './mqtt.js';
+import { describe, test } from './select.js';
 import { ownCluster } from './servers.js';
 
 const SECRET = 'a-join-secret-of-at-least-32-characters';

@@ -1,7 +1,7 @@
 // Nodes describe client events in English. A new or reworded cause must get a translation.
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
-import { test } from 'node:test';
+import { test } from './select.js';
 
 const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
 const captures = (text, pattern) => [...text.matchAll(pattern)].map((match) => match.at(-1));

@@ -1,10 +1,11 @@
-// What remains of the page when its node dies, and who may use it. Nothing else can use these nodes afterwards.
+// What remains of the page when its node dies, and who may use it.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { promisify } from 'node:util';
 import { end, open } from './browser.js';
 import { member, ready } from './checks.js';
+import { test } from './select.js';
 import { cluster, stop } from './servers.js';
 
 const rookery = process.env.ROOKERY_BIN ?? 'rookery';

@@ -1,10 +1,11 @@
-// Counting, sorting and restricting the clients of a whole cluster. Totals need a cluster without other tests' clients.
+// Counting, sorting and restricting the clients of a whole cluster.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { overflowing, violations } from './checks.js';
 import { silent } from './mqtt.js';
+import { describe, test } from './select.js';
 import { ownCluster } from './servers.js';
 
 after(end);
@@ -29,14 +30,14 @@ describe('60 clients on three nodes', () => {
       input,
       encoding: 'utf8',
     });
-  const publish = (...args) =>
+  const publish = (id, ...args) =>
     spawnSync(process.env.ROOKERY_BIN ?? 'rookery', [
       'mqtt',
       'pub',
       '--url',
       `mqtt://${nodes[1].mqtt}`,
       '-i',
-      'probe',
+      id,
       '-q',
       '1',
       '-t',
@@ -107,16 +108,20 @@ describe('60 clients on three nodes', () => {
       assert.deepEqual(await submit('x'.repeat(2000), suggested, 'must be at most'), [0, 0]);
       assert.deepEqual(await submit('ann', suggested, 'Added user ann.'), [1, keepAccess ? 2 : 1]);
       assert.equal(cli(['acl', 'check', '--user', 'ann', 'publish', 'x']).status, 0);
-      assert.equal(publish() === 0, keepAccess);
-      assert.notEqual(publish('-u', 'unknown'), 0);
+      assert.equal(publish('probe') === 0, keepAccess);
+      assert.notEqual(publish('probe', '-u', 'unknown'), 0);
       assert.ok(sockets.every((socket) => !socket.closed));
       resetAccess();
       await close();
     });
   }
 
-  test('the resulting events are shown in Chinese', async () => {
-    const { page, close } = await open(`${nodes[0].url}#/clients/probe`, { chinese: true });
+  test('the events of a refused client are shown in Chinese', async () => {
+    assert.equal(cli(['users', 'add', 'ann', '--rule', 'allow user ann any #'], 'secret').status, 0);
+    assert.notEqual(publish('refused'), 0);
+    assert.notEqual(publish('refused', '-u', 'unknown'), 0);
+    resetAccess();
+    const { page, close } = await open(`${nodes[0].url}#/clients/refused`, { chinese: true });
     for (const text of ['新建会话', '登录被拒绝：用户名或密码错误', '其发布的 1 条消息：被 ACL 拒绝']) {
       await page.getByText(text).first().waitFor();
     }

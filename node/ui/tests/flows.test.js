@@ -1,8 +1,9 @@
 // People write a flow, see what it would send, and run it.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
+import { test } from './select.js';
 import { mock, cluster, stop } from './servers.js';
 
 const servers = {};

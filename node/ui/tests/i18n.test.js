@@ -1,8 +1,8 @@
 // The compiler finds missing translations. This finds English that was copied into one, or written into a component.
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
-import { test } from 'node:test';
 import { parse } from 'svelte/compiler';
+import { test } from './select.js';
 
 /** Names and keywords that Chinese text keeps. Acronyms need no entry. */
 const KEPT = new Set(

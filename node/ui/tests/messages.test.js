@@ -1,8 +1,9 @@
 // People look at topics and retained messages, and try a client in the page.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages } from './checks.js';
+import { test } from './select.js';
 import { mock, cluster, stop } from './servers.js';
 
 const servers = {};

@@ -1,4 +1,4 @@
-// The overview's history and connection commands. These nodes have TLS and get killed, so no other file shares them.
+// The overview's history and connection commands.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -6,10 +6,11 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { end, open } from './browser.js';
 import { silent } from './mqtt.js';
+import { describe, test } from './select.js';
 import { run } from './servers.js';
 
 const rookery = process.env.ROOKERY_BIN ?? 'rookery';
@@ -64,10 +65,7 @@ describe('the overview', () => {
     shell(`${issue('ca')} && ${issue('server')} ${leaf} && ${issue('client')} ${leaf}`);
     await startNodes();
   });
-  after(async () => {
-    await stopNodes();
-    rmSync(dir, { recursive: true });
-  });
+  after(stopNodes);
 
   test('offers TLS first, and commands that work for every listener', async () => {
     const { page, faults, close } = await open(nodes[0].url);
@@ -141,6 +139,7 @@ describe('the overview', () => {
 
   test('a node that cannot write its history keeps serving, and resumes recording', async () => {
     const file = join(dir, 'data', 'n1', 'history');
+    await recorded(({ complete }) => complete);
     rmSync(file);
     mkdirSync(file);
     const brokenAt = Date.now();

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages, member } from './checks.js';
+import { test } from './select.js';
 import { mock, stop } from './servers.js';
 
 const servers = {};

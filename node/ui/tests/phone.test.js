@@ -1,8 +1,9 @@
 // Navigation and dialogs by touch at 360 px, on real nodes. `checkPages` covers the tables of each page.
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { overflowing, ready, untranslated } from './checks.js';
+import { test } from './select.js';
 import { cluster, stop } from './servers.js';
 
 after(async () => {

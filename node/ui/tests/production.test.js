@@ -1,10 +1,11 @@
 // A node that requires authentication, restricts client IDs, and has an ACL and API keys.
 import assert from 'node:assert/strict';
 import { get } from 'node:http';
-import { after, afterEach, before, describe, test } from 'node:test';
+import { after, afterEach, before } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { end, open } from './browser.js';
 import { logIn, publication, silent, subscribe } from './mqtt.js';
+import { describe, test } from './select.js';
 import { ownCluster } from './servers.js';
 
 after(end);

@@ -1,7 +1,8 @@
 import { createServer, request } from 'node:http';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { ready } from './checks.js';
+import { test } from './select.js';
 import { cluster, mock, stop } from './servers.js';
 
 /** Serves `target` under `/mqtt/admin/`, and returns that URL. `adjust` edits the headers of each request. */

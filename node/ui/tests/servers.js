@@ -1,5 +1,7 @@
 // What the tests run against: real nodes, and the mock for what is hard to bring about. They end with the tests.
 import { spawn } from 'node:child_process';
+import { mkdtempSync } from 'node:fs';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 
@@ -49,7 +51,10 @@ export async function mock(mode = '') {
 /** A new `rookery dev`. Its nodes have `name`, `pid`, `url` (of the page), `mqtt` and `ws`. */
 export async function ownCluster(args = [], env = {}) {
   const ports = ['--mqtt-port', '--ws-port', '--api-port', '--peer-port'].flatMap((name) => [name, '0']);
-  const child = run(process.env.ROOKERY_BIN ?? 'rookery', ['dev', '--json', ...ports, ...args], env);
+  // Without a directory, `rookery dev` would delete the logs. `all.js` keeps them after a failure.
+  const kept = process.env.ROOKERY_UI_DATA;
+  const data = kept && !args.includes('--data-dir') ? ['--data-dir', mkdtempSync(join(kept, 'dev-'))] : [];
+  const child = run(process.env.ROOKERY_BIN ?? 'rookery', ['dev', '--json', ...ports, ...data, ...args], env);
   const { nodes } = JSON.parse(await firstLine(child));
   return {
     nodes: nodes.map((node) => ({ ...node, url: `http://${node.api}/` })),
@@ -57,7 +62,7 @@ export async function ownCluster(args = [], env = {}) {
   };
 }
 
-/** The nodes of a cluster that all tests share until `stop`. */
+/** The nodes of a cluster that the tests of a file share until `stop`. */
 export function cluster() {
   nodes ??= ownCluster().then(({ nodes }) => nodes);
   return nodes;

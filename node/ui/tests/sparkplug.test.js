@@ -1,11 +1,12 @@
 // Sparkplug B payloads: the decoder, and the pages that use it.
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import { createServer } from 'vite';
 import { end, open } from './browser.js';
 import { overflowing, untranslated, violations } from './checks.js';
+import { describe, test } from './select.js';
 import { ownCluster } from './servers.js';
 
 /** Encoded by Eclipse Tahu's sparkplug-payload 1.0.3. */

@@ -1,16 +1,17 @@
 // Single sign-on with a real OpenID provider. The dashboard is behind a round-robin load balancer.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readFile, writeFile } from 'node:fs/promises';
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { end, open } from './browser.js';
 import { member, violations } from './checks.js';
 import { CLIENT_ID, CONFIDENTIAL, listen, startProvider } from './provider.js';
+import { describe, test } from './select.js';
 import { ownCluster, stop } from './servers.js';
 
 const API = 'https://rookery.example/api';
@@ -92,7 +93,6 @@ describe('single sign-on', { concurrency: 2, timeout: 180_000 }, () => {
   after(async () => {
     await Promise.all((clusters ?? []).map((cluster) => cluster.stop()));
     for (const server of [provider, byIdToken, byAccessToken, bySecret]) server?.close();
-    await rm(dir, { recursive: true });
   });
 
   test('a user signs in, is named in the audit log, and signs out', async ({ signal }) => {

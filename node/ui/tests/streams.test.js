@@ -1,9 +1,10 @@
 // Operators create streams and work queues, read their messages, and handle dead letters.
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { checkPages, ready } from './checks.js';
 import { silent } from './mqtt.js';
+import { test } from './select.js';
 import { cluster, mock, stop } from './servers.js';
 
 let server;

@@ -1,8 +1,9 @@
 // A tenant's life in the dashboard, and the dashboard of its own key. The keys need a node of their own.
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { end, open } from './browser.js';
 import { ready, violations } from './checks.js';
+import { test } from './select.js';
 import { ownCluster, stop } from './servers.js';
 
 after(async () => {

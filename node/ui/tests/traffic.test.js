@@ -1,11 +1,12 @@
-// Live traffic in the topic tree. These nodes get users and one is killed, so no other file shares them.
+// Live traffic in the topic tree.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { connect, createServer } from 'node:net';
-import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
+import { after, afterEach, before, beforeEach } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { end, open } from './browser.js';
 import { overflowing, ready, untranslated, violations } from './checks.js';
+import { describe, test } from './select.js';
 import { ownCluster } from './servers.js';
 
 after(end);

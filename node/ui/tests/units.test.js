@@ -1,8 +1,9 @@
 // What the page makes of bytes, without a browser.
 import assert from 'node:assert/strict';
 import { fileURLToPath } from 'node:url';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { createServer } from 'vite';
+import { test } from './select.js';
 
 let vite, payload, packets, bytes, Traffic, Trend, numbers, livePoints;
 before(async () => {
