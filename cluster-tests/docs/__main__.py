@@ -64,6 +64,8 @@ def main() -> None:
         print(f"  {_name(path)}:{line}: {reason}")
     if problems:
         print("\nproblems:", *(f"  {_name(path)}:{line}: {what}" for path, line, what in problems), sep="\n")
+        command = os.environ.get("ROOKERY_TEST_COMMAND", "scripts/test")
+        print(f"\nTo rerun one page: {command} docs PAGE")
         sys.exit(1)
 
 

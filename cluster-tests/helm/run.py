@@ -8,6 +8,7 @@ A name is a module in scenarios/, or `scenarios` for all but `smoke`. A module h
 
 import argparse
 import importlib
+import os
 import secrets
 import sys
 import tempfile
@@ -54,7 +55,8 @@ def main() -> None:
     if options.list:
         print(*names, sep="\n")
     elif failed := [name for name in names if not passes(name)]:
-        sys.exit(f"failed: {' '.join(failed)}")
+        command = os.environ.get("ROOKERY_TEST_COMMAND", "scripts/test")
+        sys.exit(f"To rerun the scenarios that failed: {command} helm -- {' '.join(failed)}")
 
 
 if __name__ == "__main__":

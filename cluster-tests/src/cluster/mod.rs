@@ -451,6 +451,17 @@ impl Cluster {
         self.nodes.iter_mut().for_each(Node::wait_ready);
     }
 
+    /// Prints the ends of the logs, and keeps the directory when the cluster is dropped. A panic does this by itself.
+    pub fn keep_logs(&mut self) {
+        for node in &self.nodes {
+            eprintln!("---- end of the log of {} ({})", node.name, node.log_file().display());
+            eprintln!("{}", node.log_tail());
+        }
+        if let Some(path) = self.dir.take().map(TempDir::keep) {
+            eprintln!("---- data and logs are kept in {}", path.display());
+        }
+    }
+
     /// Waits until the cluster reports this node as up (or down).
     pub fn wait_up(&mut self, i: usize, up: bool) {
         let name = self.node(i).name.clone();
@@ -468,26 +479,21 @@ impl Drop for Cluster {
             node.kill9();
         }
         if std::thread::panicking() {
-            report(&self.nodes, self.dir.take().map(TempDir::keep));
+            self.keep_logs();
+            print_rerun_command();
         }
     }
 }
 
-/// Prints what helps after a failure: the ends of the logs, the path of the rest, and the command to repeat the test.
-fn report(nodes: &[Node], kept: Option<PathBuf>) {
-    for node in nodes {
-        eprintln!("---- end of the log of {} ({})", node.name, node.log_file().display());
-        eprintln!("{}", node.log_tail());
+/// Prints how to run the current test alone, unless `scripts/test` runs it and will say so itself.
+fn print_rerun_command() {
+    if std::env::var_os("ROOKERY_TEST_COMMAND").is_some() {
+        return;
     }
-    if let Some(path) = kept {
-        eprintln!("---- data and logs are kept in {}", path.display());
-    }
+    let Ok(package) = std::env::var("CARGO_PKG_NAME") else { return };
     let thread = std::thread::current();
-    let file = std::env::current_exe().ok();
-    let file = file.as_deref().and_then(Path::file_stem).map(|stem| stem.to_string_lossy().into_owned());
-    let file = file.as_deref().and_then(|stem| stem.rsplit_once('-')).map_or("", |(name, _)| name);
     let test = thread.name().unwrap_or_default();
     eprintln!(
-        "---- again: cargo test -p cluster-tests --test {file} -- --include-ignored --exact {test} --nocapture"
+        "---- again: cargo test -p {package} --test cluster -- --include-ignored --exact {test} --nocapture"
     );
 }

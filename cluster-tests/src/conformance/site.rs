@@ -94,6 +94,15 @@ impl Grounds {
         )
     }
 
+    /// Stops the clusters, and keeps their logs.
+    pub fn keep_logs(self) {
+        let tenants = self.tenants.into_inner().map(|tenants| tenants.cluster);
+        for mut cluster in [self.single.into_inner(), self.three.into_inner(), tenants].into_iter().flatten()
+        {
+            cluster.keep_logs();
+        }
+    }
+
     /// Runs a case.
     ///
     /// # Errors

@@ -1,9 +1,9 @@
 //! Tests each normative statement of the MQTT standards. Uses its own harness, because the cases share their clusters and
 //! run once per version and transport:
 //!
-//!     cargo test -p cluster-tests --test conformance                  everything
-//!     cargo test -p cluster-tests --test conformance -- cluster/v5    cases with this in their name
-//!     WRITE_PAGE=1 cargo test -p cluster-tests --test conformance -- page
+//!     scripts/test conformance               everything
+//!     scripts/test conformance cluster/v5    cases with this in their name
+//!     scripts/test conformance --write       writes the reference page
 
 mod authentication;
 mod connect;
@@ -24,9 +24,10 @@ mod topics;
 mod websocket;
 mod wills;
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use cluster_tests::conformance::{Ground, Grounds, Standard, Suite, coverage, page};
 use cluster_tests::mqtt::Version;
@@ -60,6 +61,7 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(THREADS);
     let grounds = Arc::new(Grounds::new().expect("a temporary file"));
+    let (failures, failed) = mpsc::channel();
     let mut trials = Vec::new();
     for ground in Ground::ALL {
         for suite in SUITES {
@@ -67,22 +69,46 @@ fn main() -> ExitCode {
                 for version in case.versions_at(ground) {
                     let name = format!("{}/{}/{}: {}", ground.name(), label(version), suite.name, case.title);
                     let grounds = Arc::clone(&grounds);
-                    trials.push(Trial::test(name, move || grounds.run(case, ground, version)));
+                    trials.push(trial(name, &failures, move || grounds.run(case, ground, version)));
                 }
             }
         }
     }
     for standard in Standard::ALL {
-        trials.push(Trial::test(format!("coverage of {}", standard.name()), move || covered(standard)));
+        trials.push(trial(format!("coverage of {}", standard.name()), &failures, move || covered(standard)));
     }
-    trials.push(Trial::test("page", page_is_current));
+    trials.push(trial("page".into(), &failures, page_is_current));
     let conclusion = libtest_mimic::run(&arguments, trials);
     for standard in Standard::ALL {
         if let Ok((proven, asked)) = coverage(SUITES, standard) {
             println!("{}: {proven} of {asked} statements that bind a server are proven", standard.name());
         }
     }
+    if conclusion.has_failed() {
+        Arc::into_inner(grounds).expect("all trials have ended").keep_logs();
+        let command = std::env::var("ROOKERY_TEST_COMMAND").unwrap_or_else(|_| "scripts/test".into());
+        eprintln!("To rerun a case alone:");
+        for name in failed.try_iter() {
+            eprintln!("    {command} conformance --exact '{}'", name.replace('\'', r"'\''"));
+        }
+    }
     conclusion.exit_code()
+}
+
+/// A trial that sends its name to `failures` if it fails or panics.
+fn trial(
+    name: String,
+    failures: &mpsc::Sender<String>,
+    run: impl FnOnce() -> Result<(), Failed> + Send + 'static,
+) -> Trial {
+    let failures = failures.clone();
+    Trial::test(name.clone(), move || {
+        let outcome = catch_unwind(AssertUnwindSafe(run));
+        if !matches!(outcome, Ok(Ok(()))) {
+            failures.send(name).expect("main keeps the receiver");
+        }
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    })
 }
 
 fn label(version: Version) -> &'static str {

@@ -3,6 +3,9 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
+import { cp, readdir } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { connect } from 'mqtt'
@@ -17,6 +20,19 @@ const PATIENCE_MS = 60_000
 
 /** @typedef {import('playwright-core').Page} Page */
 /** @typedef {{ name: string, pid: number, mqtt: string, ws: string, api: string }} Node */
+
+/** The chat deletes its nodes' logs when it ends. `run` keeps these copies if a test fails. */
+async function copyLogs() {
+  const kept = process.env.CHAT_TEST_LOGS
+  if (!kept) return
+  for (const name of await readdir(tmpdir())) {
+    if (!/^(rookery-dev|chat-data)-/.test(name)) continue
+    const files = await readdir(join(tmpdir(), name), { recursive: true }).catch(() => [])
+    for (const log of files.filter((file) => /(^|\/)n\d+\.log$/.test(file))) {
+      await cp(join(tmpdir(), name, log), join(kept, name, log))
+    }
+  }
+}
 
 /**
  * Starts the chat as people do, at free ports.
@@ -39,6 +55,7 @@ export async function startChat(...options) {
     nodes,
     rookery: new Rookery(nodes.map(({ api }) => `http://${api}`)),
     async stop() {
+      await copyLogs()
       process.kill('SIGTERM')
       await exit
     }
