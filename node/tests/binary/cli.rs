@@ -6,6 +6,8 @@ use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use cluster_tests::cluster::signal;
+
 fn rookery(args: &[&str]) -> Output {
     command(args).output().expect("it runs")
 }
@@ -75,7 +77,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        Command::new("kill").arg(self.process.id().to_string()).status().expect("kill runs");
+        signal(self.process.id(), "TERM");
         self.process.wait().expect("it exits");
     }
 }
@@ -461,13 +463,9 @@ fn the_service_manager_is_notified_and_a_reload_stops_nothing() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("it runs");
-    let signal = |name: &str| {
-        let kill = Command::new("kill").args([name, &child.id().to_string()]).status().expect("kill runs");
-        assert!(kill.success(), "the node is there for {name}");
-    };
     assert_eq!(told(), "READY=1");
-    signal("-HUP");
-    signal("-TERM");
+    signal(child.id(), "HUP");
+    signal(child.id(), "TERM");
     assert_eq!(told(), "STOPPING=1");
     let output = child.wait_with_output().expect("ended");
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
