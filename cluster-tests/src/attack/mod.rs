@@ -27,7 +27,7 @@ pub use crowd::Crowd;
 pub use process::Process;
 pub use rng::Rng;
 
-/// Seed of the attacks; without it, a random seed is used and printed.
+/// Seed of the attacks; 1 by default. `scripts/search attack` tries others.
 pub const SEED_VARIABLE: &str = "ROOKERY_ATTACK_SEED";
 
 /// If not empty, attacks run at full length instead of the short form.
@@ -71,10 +71,9 @@ impl Plan {
 
 /// The seed, and whether attacks run at full length.
 pub(crate) fn seed_and_length() -> (u64, bool) {
-    let drawn = || std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
     let seed = std::env::var(SEED_VARIABLE)
         .ok()
-        .map_or_else(drawn, |text| text.parse().unwrap_or_else(|e| panic!("{SEED_VARIABLE}={text}: {e}")));
+        .map_or(1, |text| text.parse().unwrap_or_else(|e| panic!("{SEED_VARIABLE}={text}: {e}")));
     let long = std::env::var_os(LONG_VARIABLE).is_some_and(|value| !value.is_empty());
     (seed, long)
 }
