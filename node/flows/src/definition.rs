@@ -459,6 +459,7 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::if_built_in;
 
     #[test]
     fn a_name_fits_topics_and_paths() {
@@ -473,11 +474,17 @@ mod tests {
 
     #[test]
     fn messages_of_other_systems_are_checked() {
+        // Without Kafka, a Redis source has the same rules.
+        let (from, kind) = match if_built_in("kafka://h") {
+            Some(kafka) => (kafka, "topic"),
+            None => ("redis://h", "stream"),
+        };
+        let one_name = format!("sql: FROM: must name exactly one {kind}");
         let flow = |change: fn(&mut Definition)| {
             let mut definition = Definition {
                 sql: r#"SELECT payload FROM "orders""#.to_owned(),
                 to: "topic:".to_owned(),
-                from: Some("kafka://h".to_owned()),
+                from: Some(from.to_owned()),
                 ..Definition::default()
             };
             change(&mut definition);
@@ -491,10 +498,7 @@ mod tests {
                 |flow| flow.sql = r#"SELECT 1 AS a FROM "$events/connected""#.to_owned(),
                 "sql: FROM cannot select cluster events",
             ),
-            (
-                |flow| flow.sql = r#"SELECT 1 AS a FROM "a", "b""#.to_owned(),
-                "sql: FROM: must name exactly one topic",
-            ),
+            (|flow| flow.sql = r#"SELECT 1 AS a FROM "a", "b""#.to_owned(), &one_name),
             (|flow| flow.from = Some("https://h".to_owned()), "from: unsupported source"),
             (
                 |flow| flow.from_with = [("x".to_owned(), "y".to_owned())].into(),

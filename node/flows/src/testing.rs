@@ -351,3 +351,13 @@ impl Publish for Published {
         Box::pin(std::future::ready(answer))
     }
 }
+
+/// Returns `url`, unless it is a Kafka URL and `connectors` was built without Kafka. CI builds with it.
+pub(crate) fn if_built_in(url: &str) -> Option<&str> {
+    let sql = r#"SELECT payload FROM "t""#.to_owned();
+    let definition = crate::Definition { sql, to: url.to_owned(), ..crate::Definition::default() };
+    match definition.check("f") {
+        Err(error) if error.what.starts_with("this build has no Kafka support") => None,
+        _ => Some(url),
+    }
+}

@@ -15,14 +15,14 @@ pub fn source(_: Options, _: &str, _: &str, _: &Arc<Context>) -> Result<Box<dyn 
     Err(BadTarget::url(WHY))
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "kafka"))]
 mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
     use crate::{Target, kafka, sources};
 
-    /// The tests are built with Kafka, so nothing else compiles this module.
+    /// CI builds with Kafka, so nothing else compiles this module there.
     #[test]
     fn it_replaces_the_kafka_module_and_says_how_to_get_it() {
         // The elements of an array must have the same signature.

@@ -193,6 +193,9 @@ mod tests {
             ("mqtt://h", &["a"], &[("alpn", "x")], "alpn: unknown option for mqtt"),
             ("https://h", &["a"], &[], "unsupported source"),
         ] {
+            if url.starts_with("kafka:") && !cfg!(feature = "kafka") {
+                continue;
+            }
             let target = crate::testing::target(url, options);
             let names: Vec<Box<str>> = names.iter().map(|name| (*name).into()).collect();
             let error = source(&target, &names, "in", &Arc::default()).err().expect(url).to_string();

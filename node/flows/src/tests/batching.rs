@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::policy::{finish, one_key, poison, start};
 use super::worker::{Process, plan};
-use crate::testing::{Answer, LIMITS, Target, arrival, message, waiting};
+use crate::testing::{Answer, LIMITS, Target, arrival, if_built_in, message, waiting};
 use crate::{Definition, Waiting};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -179,7 +179,7 @@ fn every_target_accepts_a_linger_time() {
         "redis://h",
         "opensearch://h",
     ];
-    for to in targets.into_iter().chain(["mqtt://h", "kafka://h"]) {
+    for to in targets.into_iter().chain(["mqtt://h"]).chain(if_built_in("kafka://h")) {
         let linger = |ms: &str| {
             let definition = Definition {
                 sql: r#"SELECT payload FROM "t""#.to_owned(),

@@ -20,8 +20,8 @@ use crate::flow::Flow;
 use crate::plan::Plan;
 use crate::queue::{Keeper, Origin, Reader};
 use crate::testing::{
-    Answer, LIMITS, Published, ScriptedCluster, ScriptedConnector, Target, arrival, keeper, message, number,
-    queue, waiting,
+    Answer, LIMITS, Published, ScriptedCluster, ScriptedConnector, Target, arrival, if_built_in, keeper,
+    message, number, queue, waiting,
 };
 use crate::worker::{Services, Worker};
 use crate::{Checked, Definition, Destination, NotPublished, Waiting, WorkerQueue};
@@ -374,7 +374,8 @@ async fn the_hop_limit_does_not_apply_to_a_target_that_cannot_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_message_at_the_hop_limit_gets_one_dead_letter() {
     // The limit is checked before anything connects.
-    for to in ["topic:out", "mqtt://127.0.0.1:1", "kafka://127.0.0.1:1", "redis://127.0.0.1:1"] {
+    let targets = ["topic:out", "mqtt://127.0.0.1:1", "redis://127.0.0.1:1"];
+    for to in targets.into_iter().chain(if_built_in("kafka://127.0.0.1:1")) {
         let dir = tempfile::tempdir().expect("a folder");
         let sql = r#"SELECT payload FROM "t""#.to_owned();
         let definition = Definition { sql, to: to.to_owned(), ..Definition::default() };
