@@ -280,6 +280,9 @@ fn an_extended_job_does_not_hold_up_isolated_ones() {
     };
     let crash = |mut client: Client| {
         assert_eq!(client.subscribe(&[("$worker/jobs/#", 1)]).expect("SUBACK"), [1]);
+        // The SUBACK can precede the dispatcher, which ignores the subscription of a closed connection and would take
+        // the crash for an orderly exit. Listing the workers waits for it.
+        get(api, "queues/jobs/workers");
         client.crash();
     };
     crash(crashing());
