@@ -69,16 +69,20 @@ pub async fn is_handed_over(member: &Member, archive: &Archive) -> Result<bool> 
     Ok(head.is_final && head.current_base().is_some())
 }
 
+fn retain_unarchived_log(member: &Member) {
+    let index = state_of(member).last_report.index;
+    member.raft.committed_log().retain_from((index > 0).then_some(index));
+}
+
 async fn follow_state(member: &Member) {
     let (mut ticks, mut has_caught_up) = (env::ticks(INTERVAL), false);
     loop {
         // The report in a snapshot can predate the log, and would then retain nothing.
         has_caught_up |= member.broker.node.may_acknowledge();
-        let state = state_of(member);
         if has_caught_up {
-            member.raft.committed_log().retain_from(Some(state.last_report.index).filter(|index| *index > 0));
+            retain_unarchived_log(member);
         }
-        if state.is_retired {
+        if state_of(member).is_retired {
             error!("{RETIRED}");
             // A node that has restarted would otherwise propose its epoch forever.
             return member.raft.proposer().close();
@@ -131,7 +135,9 @@ impl<'a> Archiver<'a> {
             report: watch::Sender::new(state_of(member).last_report),
             errors: Mutex::default(),
         };
-        tokio::join!(this.ship_log(), this.write_bases(), this.maintain(), this.publish_reports());
+        // Before the first round, which can finish in its first poll.
+        let reports = this.report.subscribe();
+        tokio::join!(this.ship_log(), this.write_bases(), this.maintain(), this.publish_reports(reports));
     }
 
     pub fn state(&self) -> ArchiveState {
@@ -232,20 +238,15 @@ impl<'a> Archiver<'a> {
     }
 
     /// A task of its own, so that the lag shows while an upload hangs.
-    async fn publish_reports(&self) {
-        let mut reports = self.report.subscribe();
+    async fn publish_reports(&self, mut reports: watch::Receiver<ArchiveReport>) {
         while !self.state().is_retired {
             let _ = tokio::time::timeout(REPORT_INTERVAL, reports.changed()).await;
             let report = ArchiveReport { reported_ms: self.date_ms(), ..reports.borrow_and_update().clone() };
-            if self
-                .member
-                .broker
-                .node
-                .log
-                .change_archive(ArchiveCommand::Report(Box::new(report)))
-                .await
-                .is_err()
-            {
+            let command = ArchiveCommand::Report(Box::new(report));
+            if self.member.broker.node.log.change_archive(command).await.is_ok() {
+                // Nothing is retained before the first report, and an erasure can purge the log within a tick.
+                retain_unarchived_log(self.member);
+            } else {
                 reports.mark_changed();
                 tokio::time::sleep(INTERVAL).await;
             }
