@@ -7,6 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Nodes hash passwords at a low priority, so the nodes of other tests can starve them for seconds.
+const HASHING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Status and body of a GET.
 pub fn get(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
@@ -87,7 +89,7 @@ fn send_with_headers(
     body: &str,
 ) -> io::Result<TcpStream> {
     let mut tcp = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    tcp.set_read_timeout(Some(TIMEOUT))?;
+    tcp.set_read_timeout(Some(if body.contains(r#""password""#) { HASHING_TIMEOUT } else { TIMEOUT }))?;
     tcp.set_write_timeout(Some(TIMEOUT))?;
     // HTTP/1.0: no chunks, the body ends with the connection.
     let content = if body.is_empty() {
