@@ -14,7 +14,7 @@ mod share;
 pub use category::{Category, Class};
 pub use fair_queue::FairQueue;
 pub use memory::{MemoryAccount, MemoryUsage, held_within_tenant, share_of};
-pub use owner::Owner;
+pub use owner::{Owner, Requester};
 pub use reservation::{Exhausted, Priority, Reservation};
 pub use scheduler::{Lane, ReadScheduler, ReadSlot};
 pub use share::{Subdivision, equal_share, room_with_overdraft, water_level};

@@ -59,6 +59,26 @@ impl Owner {
     }
 }
 
+/// Who waits in a [`FairQueue`](crate::FairQueue): an owner, or one of its clients.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Requester {
+    pub owner: Owner,
+    /// The global client ID.
+    pub client: Option<Arc<str>>,
+}
+
+impl Requester {
+    pub fn client(owner: Owner, client: Arc<str>) -> Self {
+        Self { owner, client: Some(client) }
+    }
+}
+
+impl From<Owner> for Requester {
+    fn from(owner: Owner) -> Self {
+        Self { owner, client: None }
+    }
+}
+
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

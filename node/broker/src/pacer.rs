@@ -148,7 +148,7 @@ struct Window {
 
 impl Window {
     fn is_waiting(&self, owner: &Owner) -> bool {
-        self.current.as_ref() == Some(owner) || self.waiting.contains(owner)
+        self.current.as_ref() == Some(owner) || self.waiting.contains(&owner.clone().into())
     }
 
     fn enqueue(&mut self, owner: Owner, waiter: Waiter) {
@@ -160,8 +160,8 @@ impl Window {
     fn next_turn(&mut self, has_room: bool) -> Option<Waiter> {
         let next = if has_room { self.waiting.pop() } else { None };
         (self.current, self.is_resuming) = (None, next.is_some());
-        let (owner, waiter) = next?;
-        if !self.waiting.contains(&owner) {
+        let (accounting::Requester { owner, .. }, waiter) = next?;
+        if !self.waiting.contains(&owner.clone().into()) {
             self.waiting_bytes.remove(&owner);
         } else if let Some(bytes) = self.waiting_bytes.get_mut(&owner) {
             *bytes -= waiter.held_bytes();
