@@ -18,8 +18,8 @@ use util::env;
 
 use crate::Broker;
 use crate::deliver::retained;
-use crate::subscribe::index::Matches;
-use crate::subscribe::subscribers::Recipients;
+use crate::index::Matches;
+use crate::index::subscribers::Recipients;
 
 /// The broker as Raft drives it.
 pub struct Applier(pub Arc<Broker>);
@@ -164,7 +164,7 @@ impl Replica for Applier {
             node.forwarder.peer_up(peer, epoch);
         }
         drain.follow_snapshot();
-        self.0.tenants.follow_all(&self.0);
+        self.0.follow_all_tenants();
         if is_over {
             self.0.end_epoch();
             // Before the entries count as applied: another node that waits for that would take the deliveries as made.
@@ -179,7 +179,7 @@ impl Applier {
     fn follow_quotas(&self, change: &state::Change) {
         match change {
             state::Change::SetTenant { tenant, .. } | state::Change::RemoveTenant { tenant, .. } => {
-                self.0.tenants.follow(&self.0, [tenant.name().into()].into());
+                self.0.follow_tenants([tenant.name().into()].into());
             }
             state::Change::SetUserQuotas { user, .. } => self.0.subscriptions.recount_user(user.clone()),
             _ => return,

@@ -8,12 +8,11 @@ use state::{Command, NodeId, SweepCursor};
 use tokio::sync::oneshot;
 use util::env;
 
+use crate::index::IndexLock;
 use crate::node::LocalNode;
+use crate::node::clock::TICK_MS;
 use crate::publish::delayed::DelayedMessages;
-use crate::subscribe::index::IndexLock;
 
-/// The cluster's clock advances in steps of this.
-pub const TICK_MS: u64 = 250;
 /// How often a node reports its wall clock.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// Clients and routes named in one sweep, so that none holds the log up for long.

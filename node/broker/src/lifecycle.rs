@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::raft::scoped;
 use mqtt::ReasonCode;
 use session::{Cause, Conn};
 use state::NodeId;
@@ -14,8 +13,8 @@ use util::env;
 use crate::Broker;
 use crate::deliver::retained::{self, end_denied_replays};
 use crate::leader::LeaderDuties;
-use crate::lease::monitor::LeaseMonitor;
-use crate::node::LocalNode;
+use crate::lease::monitor::{LeaseDependents, LeaseMonitor};
+use crate::node::tasks::{spawn_until, spawn_when_serving};
 use crate::subscribe::crowds::CrowdReporter;
 use crate::subscribe::early_workers::EarlyWorkers;
 
@@ -26,37 +25,11 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a planned stop waits for the pacers.
 const PACED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Spawns a task that is cancelled at `stop`.
-pub(crate) fn spawn_until(stop: &watch::Receiver<bool>, task: impl Future<Output = ()> + Send + 'static) {
-    let mut stop = stop.clone();
-    env::spawn(scoped(async move {
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => {}
-            () = task => {}
-        }
-    }));
-}
-
-/// As [`spawn_until`], but the task starts only once the cluster has reached the serving level. Every task that proposes
-/// commands needs this: below that level, some member may not understand them.
-pub(crate) fn spawn_when_serving(
-    node: &Arc<LocalNode>,
-    stop: &watch::Receiver<bool>,
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    let node = node.clone();
-    spawn_until(stop, async move {
-        node.serving_level_reached().await;
-        task.await;
-    });
-}
-
 impl Broker {
     /// Call this when Raft has replayed what this node had stored. Until then `apply` only rebuilds the state: the effects
     /// of those entries concerned an earlier process.
     pub fn finish_recovery(&self) {
-        self.tenants.follow_all(self);
+        self.follow_all_tenants();
         self.recovering.store(false, Ordering::Release);
     }
 
@@ -136,8 +109,7 @@ impl Broker {
     }
 
     pub(crate) fn check_lease(&self) {
-        let Self { gate, connect, publisher, .. } = self;
-        LeaseMonitor { gate, connect, publisher, resume: &|conn| self.resume_deliveries(conn) }.check();
+        LeaseMonitor { gate: &self.gate, dependents: self }.check();
     }
 
     /// Continues the deliveries that have waited for room in the connection, or for a fence.
@@ -190,5 +162,23 @@ impl Broker {
         self.consumers.end_all();
         self.subscriptions.clear();
         self.queues.clear();
+    }
+}
+
+impl LeaseDependents for Broker {
+    fn send_deferred_acks(&self) {
+        self.publisher.send_deferred_acks();
+    }
+
+    fn resume(&self, conn: &Arc<Conn>) {
+        self.resume_deliveries(conn);
+    }
+
+    fn refuse_pending_connects(&self) {
+        self.connect.refuse_pending();
+    }
+
+    fn abandon_publishes(&self, conn: &Arc<Conn>) {
+        self.publisher.abandon_in_flight(conn);
     }
 }

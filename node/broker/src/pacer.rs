@@ -19,10 +19,10 @@ use tokio::sync::oneshot;
 use util::batch::{Flush, flush_later};
 use util::env;
 
+use crate::index::IndexLock;
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
 use crate::node::log::Log;
-use crate::subscribe::index::IndexLock;
 
 /// A command with a smaller fan-out needs no permit while the proposer's queue is short.
 const FAN_OUT_EXEMPT: usize = 64;

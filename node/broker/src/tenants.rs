@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use mqtt::tenant;
 use parking_lot::Mutex;
-
-use crate::Broker;
+use state::Settings;
 
 /// The identity of each tenant that the histories belong to: see [`state::Settings::tenant_retired_ms`].
 #[derive(Default)]
@@ -30,64 +29,20 @@ impl Departed {
 }
 
 impl KnownTenants {
-    /// After the state was loaded. It must not be locked.
-    pub fn follow_all(&self, broker: &Broker) {
+    /// The names to follow after the state was loaded.
+    pub fn all_names(&self, settings: &Settings) -> BTreeSet<Arc<str>> {
         let mut names: BTreeSet<Arc<str>> = self.0.lock().keys().cloned().collect();
-        names.extend(broker.state().settings().tenants(None, usize::MAX).into_iter().map(|(name, _)| name));
-        self.follow(broker, names);
+        names.extend(settings.tenants(None, usize::MAX).into_iter().map(|(name, _)| name));
+        names
     }
 
-    /// After these tenants were declared, changed or removed. The state must not be locked.
-    pub fn follow(&self, broker: &Broker, mut names: BTreeSet<Arc<str>>) {
-        {
-            let (state, mut known) = (broker.state(), self.0.lock());
-            let settings = state.settings();
-            names.retain(|name| match settings.tenant(name).map(|_| settings.tenant_retired_ms(name)) {
-                Some(identity) => known.insert(name.clone(), identity) != Some(identity),
-                None => known.remove(name).is_some(),
-            });
-        }
-        if !names.is_empty() {
-            forget(broker, &Departed(names));
-        }
+    /// Records the current identities of these tenants, and returns those that have changed.
+    pub fn follow(&self, settings: &Settings, mut names: BTreeSet<Arc<str>>) -> Option<Departed> {
+        let mut known = self.0.lock();
+        names.retain(|name| match settings.tenant(name).map(|_| settings.tenant_retired_ms(name)) {
+            Some(identity) => known.insert(name.clone(), identity) != Some(identity),
+            None => known.remove(name).is_some(),
+        });
+        if names.is_empty() { None } else { Some(Departed(names)) }
     }
-}
-
-fn forget(broker: &Broker, departed: &Departed) {
-    let Broker {
-        node,
-        observers,
-        quotas,
-        // These hold only what follows from the state, or ends with a connection, a stream or a queue.
-        log_ins: _,
-        acl: _,
-        admission: _,
-        stamps: _,
-        gate: _,
-        consumers: _,
-        delayed: _,
-        publisher: _,
-        overlap: _,
-        subscriptions: _,
-        presubscriptions: _,
-        disconnect: _,
-        drain: _,
-        rebalancer: _,
-        backlogs: _,
-        streams: _,
-        work_queues: _,
-        flow_queues: _,
-        index: _,
-        pacer: _,
-        queues: _,
-        dispatcher: _,
-        shared: _,
-        connect: _,
-        recovering: _,
-        flushes: _,
-        tenants: _,
-    } = broker;
-    node.drops.forget(departed);
-    observers.forget(departed);
-    quotas.forget(departed);
 }

@@ -21,7 +21,7 @@ use self::policy::{Permissions, Policy};
 use crate::events::EventKind;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::publish::delayed::final_topic;
+use crate::topics::final_topic;
 
 /// Decides what clients may do, by their own rules and by the settings of the cluster.
 pub struct Acl {

@@ -18,8 +18,8 @@ use state::{
 };
 
 use super::Acl;
-use crate::subscribe::sources::shared_form;
-use crate::work_queues::answered_queue;
+use crate::topics::answer::Answer;
+use crate::topics::shared_form;
 
 /// Whether something is allowed, and the rule that decides, if one does.
 pub(crate) type Decision = (bool, Option<Rule>);
@@ -85,7 +85,7 @@ impl Acl {
         match ask {
             Ask::Subscribe { filter, qos } => access.decide_filter(filter, qos, Visibility::Visible),
             Ask::Publish { topic, .. } if is_reserved(topic) => {
-                answered_queue(topic).map_or((false, None), |queue| access.answer(&queue))
+                Answer::parse(topic, &[]).map_or((false, None), |answer| access.answer(&answer.queue))
             }
             _ => access.decide(ask),
         }

@@ -18,11 +18,11 @@ use state::{
 use util::rate_limit::RateLimit;
 
 use self::overdraft::Overdraft;
+use crate::index::IndexLock;
+use crate::index::filters::Filters;
 use crate::node::LocalNode;
-use crate::publish::delayed::final_topic;
 use crate::quotas::QuotaEnforcer;
-use crate::subscribe::filters::Filters;
-use crate::subscribe::index::IndexLock;
+use crate::topics::final_topic;
 
 /// The reason string of a refusal.
 const NO_MEMORY: &str = "the memory for sessions and subscriptions is exhausted";

@@ -13,7 +13,7 @@ use util::env::{self, Instant};
 use super::Applier;
 use super::steps::run_steps;
 use crate::Broker;
-use crate::subscribe::index::Matches;
+use crate::index::Matches;
 
 /// A slice ends after this many commands or this time. Every publish on every event loop waits for it.
 const SLICE_COMMANDS: usize = 64;
@@ -167,7 +167,7 @@ impl Entry<'_> {
                     }
                     routed.clear();
                     if let Some(reporter) = &queued_events {
-                        reporter.queued(node, message);
+                        reporter.queued(node.state(), message);
                     }
                 }
                 _ => {}

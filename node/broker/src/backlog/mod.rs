@@ -51,9 +51,9 @@ use self::janitor::Janitor;
 use self::queue_budget::QueueBudget;
 use self::repair::Repair;
 use crate::View;
-use crate::lifecycle::{spawn_until, spawn_when_serving};
 use crate::node::LocalNode;
 use crate::node::log::Log;
+use crate::node::tasks::{spawn_until, spawn_when_serving};
 use crate::pacer::Pacer;
 
 /// How often pressure is checked, and the janitor looks for work.

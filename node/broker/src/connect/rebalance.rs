@@ -14,9 +14,9 @@ use state::shared::key_of;
 use state::{Command, Incarnation, RebalanceCommand, ShedOrder};
 use util::env;
 
+use crate::index::IndexLock;
 use crate::node::LocalNode;
 use crate::node::log::ChangeFailed;
-use crate::subscribe::index::IndexLock;
 use crate::subscribe::sources::is_of_queue;
 
 const REASON: &str = "the cluster is rebalancing connections; reconnect";

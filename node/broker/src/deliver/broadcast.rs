@@ -19,7 +19,7 @@ use util::env;
 
 use super::Dispatcher;
 use super::fanout::Fanout;
-use crate::subscribe::index::Matches;
+use crate::index::Matches;
 
 /// Sessions that are listed because their queues have something new. With more, all sessions are looked at.
 const WOKEN_MAX: usize = 2_000_000;

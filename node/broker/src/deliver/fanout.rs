@@ -9,8 +9,8 @@ use smallvec::SmallVec;
 use state::AtQos0;
 
 use super::Dispatcher;
-use crate::subscribe::index::Matches;
-use crate::subscribe::subscribers::{Recipients, Subscriber};
+use crate::index::Matches;
+use crate::index::subscribers::{Recipients, Subscriber};
 
 /// The subscription identifiers of one subscription.
 pub(crate) fn ids(id: &u32) -> &[u32] {

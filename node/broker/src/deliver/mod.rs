@@ -21,9 +21,9 @@ use self::consumer::Consumers;
 use self::fanout::Fanout;
 use self::queue::SessionQueues;
 use crate::access::Acl;
+use crate::index::subscribers::Recipients;
+use crate::index::{IndexLock, Matches};
 use crate::node::LocalNode;
-use crate::subscribe::index::{IndexLock, Matches};
-use crate::subscribe::subscribers::Recipients;
 
 /// Delivers a message to the subscribers on this node that do not get it from a queue.
 pub(crate) struct Dispatcher {

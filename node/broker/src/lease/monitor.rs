@@ -7,16 +7,21 @@ use mqtt::ReasonCode;
 use session::{Cause, Conn, Minority, Reason};
 
 use super::{LeaseGate, NO_QUORUM};
-use crate::connect::ConnectHandler;
-use crate::publish::Publisher;
 
-/// One check of the lease, with the components that have requests waiting for it.
+/// The components whose requests depend on the lease.
+pub(crate) trait LeaseDependents {
+    /// Sends the acknowledgements that have waited for the lease, or refuses them.
+    fn send_deferred_acks(&self);
+    /// Continues a connection's deliveries from the replicated state.
+    fn resume(&self, conn: &Arc<Conn>);
+    fn refuse_pending_connects(&self);
+    fn abandon_publishes(&self, conn: &Arc<Conn>);
+}
+
+/// One check of the lease.
 pub(crate) struct LeaseMonitor<'a> {
     pub gate: &'a LeaseGate,
-    pub connect: &'a ConnectHandler,
-    pub publisher: &'a Arc<Publisher>,
-    /// Continues a connection's deliveries from the replicated state.
-    pub resume: &'a dyn Fn(&Arc<Conn>),
+    pub dependents: &'a dyn LeaseDependents,
 }
 
 impl LeaseMonitor<'_> {
@@ -24,11 +29,11 @@ impl LeaseMonitor<'_> {
         let LeaseGate { node, rules, outage, .. } = self.gate;
         if node.may_acknowledge() {
             outage.reset();
-            self.publisher.send_deferred_acks();
+            self.dependents.send_deferred_acks();
             self.gate.serve_deferred(true);
             if node.take_held_back() {
                 for conn in node.clients.all() {
-                    session::batch_writes(|| (self.resume)(&conn));
+                    session::batch_writes(|| self.dependents.resume(&conn));
                 }
             }
             return;
@@ -50,13 +55,13 @@ impl LeaseMonitor<'_> {
 
     /// Gives up the requests in flight. Once for each loss of the lease, because later requests are refused at once.
     fn abandon_in_flight(&self) {
-        self.connect.refuse_pending();
+        self.dependents.refuse_pending_connects();
         if self.gate.outage.cut_off.swap(true, Ordering::AcqRel) {
             return;
         }
-        self.publisher.send_deferred_acks();
+        self.dependents.send_deferred_acks();
         for conn in self.gate.node.clients.all() {
-            session::batch_writes(|| self.publisher.abandon_in_flight(&conn));
+            session::batch_writes(|| self.dependents.abandon_publishes(&conn));
         }
     }
 }

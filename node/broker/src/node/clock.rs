@@ -16,6 +16,8 @@ use util::env::{self, Instant};
 
 use super::LocalNode;
 
+/// The cluster's clock advances in steps of this.
+pub const TICK_MS: u64 = 250;
 /// The replicated clock as this node sees it, milliseconds.
 pub struct ClusterClock(ArcSwap<Estimate>);
 

@@ -1,7 +1,7 @@
 //! The serving level, and the task that raises the cluster's feature level to it.
 //!
 //! Below [`SERVING_LEVEL`], members may run any older release, and those stop at a command that they do not know. This
-//! node then acknowledges nothing, and its tasks that propose are held (`lifecycle::spawn_when_serving`). So no other
+//! node then acknowledges nothing, and its tasks that propose are held (`tasks::spawn_when_serving`). So no other
 //! code in the broker checks the level for a feature of the previous release.
 
 use std::sync::Arc;

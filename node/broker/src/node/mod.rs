@@ -12,6 +12,7 @@ mod idle_ticks;
 pub mod log;
 mod reseed;
 pub mod signal;
+pub mod tasks;
 pub mod views;
 
 use std::sync::Arc;

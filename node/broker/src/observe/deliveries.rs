@@ -6,8 +6,8 @@ use mqtt::{Ack, Message, QoS};
 use serde_json::{Map, Value};
 use session::tap::{DeliveryEvents, Recipient, Tap};
 use session::{Conn, SentMessage};
-
-use crate::node::LocalNode;
+use state::State;
+use util::sharded::ReadGuard;
 
 const UNTRACKED: &str = "a client has too many unread or unacknowledged messages to report them all";
 const TOO_MANY_RECIPIENTS: &str = "messages are queued for more offline clients than the node can report";
@@ -41,13 +41,12 @@ impl DeliveryReporter<'_> {
     }
 
     /// A message has gone through the log. `apply` does not visit offline sessions, so they are looked up here.
-    pub(crate) fn queued(&self, node: &LocalNode, message: &Arc<Message>) {
+    pub(crate) fn queued(&self, state: ReadGuard<'_, State>, message: &Arc<Message>) {
         if message.qos == QoS::AtMostOnce {
             return;
         }
         let room = self.tap.room_for_recipients();
         let (recipients, omitted): (Vec<_>, _) = {
-            let state = node.state();
             let (offline, omitted) = state.routing().offline_recipients(message, room);
             let recipients = offline.into_iter().map(|session| Recipient {
                 username: state.sessions().login(&session.client).map(|login| login.user),
@@ -59,6 +58,7 @@ impl DeliveryReporter<'_> {
             });
             (recipients.collect(), omitted)
         };
+        drop(state);
         if !recipients.is_empty() {
             self.tap
                 .deliveries(DeliveryEvents { name: self.name, message: message.clone(), recipients }, None);

@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 use crate::access::Acl;
 use crate::access::policy::Policy;
 use crate::events::{EventKind, Origin};
-use crate::leader::TICK_MS;
+use crate::index::IndexLock;
 use crate::node::LocalNode;
+use crate::node::clock::TICK_MS;
 use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
-use crate::subscribe::index::IndexLock;
 
 /// Messages that one command publishes. The rules are asked for each of them before.
 const DELIVERED_MAX: usize = 256;
@@ -40,14 +40,6 @@ impl NotDelayed {
         match self {
             Self::Topic(_) | Self::TooLong { .. } => ReasonCode::TopicNameInvalid,
         }
-    }
-}
-
-/// The topic that rules decide about: that on which a delayed message will be published.
-pub(crate) fn final_topic(name: &str) -> &str {
-    match topic::delayed(name) {
-        Some(Ok(delay)) => delay.topic,
-        _ => name,
     }
 }
 

@@ -7,7 +7,7 @@ use session::{Conn, Event};
 use state::Recipients;
 
 use super::Publisher;
-use super::delayed::final_topic;
+use crate::topics::final_topic;
 
 /// Persistent sessions that are examined for one message.
 const SESSIONS_MAX: usize = 1_000;

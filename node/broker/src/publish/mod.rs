@@ -33,7 +33,7 @@ use state::{DropReason, Incarnation, NodeId, NodeIds, Online, RefusalCause, Shar
 use util::env::Instant;
 
 use self::births::SparkplugRole;
-use self::delayed::{DelayedMessages, NotDelayed, final_topic};
+use self::delayed::{DelayedMessages, NotDelayed};
 use self::refusal::{refuse, refuse_with_successors};
 use crate::access::Acl;
 use crate::admission::StateAdmission;
@@ -44,6 +44,7 @@ use crate::observe::Observers;
 use crate::pacer::{PUBLISHES_PER_TURN, Pacer, Permit};
 use crate::quotas::QuotaEnforcer;
 use crate::shared::SharedSubscriptions;
+use crate::topics::final_topic;
 
 /// Why a topic that [`LocalNode::is_undeliverable`] is refused.
 pub const UNDELIVERABLE: &str = "a tenant's topic must have the form $tenant/NAME/TOPIC, or $PREFIX/$tenant/NAME/TOPIC if it begins with $";

@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 
 use super::Publisher;
 use super::admit::{Admitted, Candidate};
-use super::delayed::final_topic;
 use super::refusal::reason_code;
 use crate::node::credential::current_credential;
 use crate::node::log::ChangeFailed;
 use crate::pacer::Permit;
+use crate::topics::final_topic;
 
 /// The result of an operator's publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

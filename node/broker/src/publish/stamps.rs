@@ -8,8 +8,8 @@ use mqtt::tenant;
 use session::Conn;
 use session::stamps::{CLIENT_ID, StampFilter, USERNAME, append, strip};
 
-use super::delayed::final_topic;
 use crate::node::LocalNode;
+use crate::topics::final_topic;
 
 /// Stamps the messages of this node's clients.
 pub struct SenderStamps {

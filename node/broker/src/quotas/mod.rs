@@ -21,8 +21,8 @@ use util::rate_limit::RateLimit;
 
 use self::rates::RateLimiters;
 use self::subscriptions::CleanCounts;
-use crate::lifecycle::spawn_when_serving;
 use crate::node::LocalNode;
+use crate::node::tasks::spawn_when_serving;
 use crate::tenants::Departed;
 
 const WARNING_INTERVAL_MS: u64 = 10_000;

@@ -9,7 +9,7 @@ use state::shared::{Slot, Strategy, choose, key_of, key_of_node};
 use state::{NodeId, StoredOptions};
 
 use super::SharedSubscriptions;
-use crate::subscribe::subscribers::Subscriber;
+use crate::index::subscribers::Subscriber;
 
 /// The member on this node that is offered a message.
 pub(super) struct Choice {

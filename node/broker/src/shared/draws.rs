@@ -11,7 +11,7 @@ use state::{Command, ConsumerId};
 
 use super::SharedSubscriptions;
 use crate::backlog::Backlogs;
-use crate::subscribe::subscribers::Subscriber;
+use crate::index::subscribers::Subscriber;
 
 /// Shared subscriptions with waiting messages that are checked at a time.
 const DRAWN_AT_ONCE: usize = 256;

@@ -26,8 +26,8 @@ use self::draws::Draws;
 use self::handover::Handovers;
 use crate::deliver::Dispatcher;
 use crate::deliver::fanout::Fanout;
+use crate::index::IndexLock;
 use crate::node::LocalNode;
-use crate::subscribe::index::IndexLock;
 
 /// The result of offering a message to the members on this node.
 enum Offer {

@@ -8,12 +8,12 @@ use session::{Conn, Event, SubscribeItem};
 use state::{READER_PREFIX, is_source};
 
 use super::Subscriptions;
-use super::filters::Filters;
-use super::index::is_shared;
 use super::quota::QUOTA_EXCEEDED;
 use super::sources::Refusal;
 use crate::access::trace_event;
 use crate::admission::Reserved;
+use crate::index::filters::Filters;
+use crate::index::is_shared;
 
 impl Subscriptions {
     /// The reason code of each subscription, and why the first one was refused if its code does not tell.

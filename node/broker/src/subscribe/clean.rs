@@ -9,10 +9,10 @@ use state::limits::REPLAY_VISITS_MAX;
 use state::{Command, PRESENCE, Subscription};
 
 use super::Subscriptions;
-use super::filters::Filters;
-use super::index::{RouteChange, RouteWait};
 use super::initial_presence::InitialPresence;
-use super::subscribers::Subscriber;
+use crate::index::filters::Filters;
+use crate::index::subscribers::Subscriber;
+use crate::index::{RouteChange, RouteWait};
 
 /// Subscriptions that are made while the index is locked.
 const FILTERS_PER_LOCK: usize = 32;

@@ -8,7 +8,7 @@ use session::{Conn, SubscribeItem};
 use state::{QuotaExceeded, StreamFilter};
 
 use super::Subscriptions;
-use super::filters::Filters;
+use crate::index::filters::Filters;
 
 impl Subscriptions {
     /// Refuses the filters of a clean session's SUBSCRIBE that exceed a quota, and counts the other granted ones.

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use util::env;
 
 use super::Subscriptions;
-use super::sources::shared_form;
+use crate::topics::shared_form;
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// Members of one shared subscription that a scan converts or disconnects, of each kind of session.

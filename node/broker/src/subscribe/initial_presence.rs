@@ -10,7 +10,7 @@ use session::Conn;
 use state::Replay;
 
 use super::Subscriptions;
-use super::index::{IndexLock, RouteWait};
+use crate::index::{IndexLock, RouteWait};
 use crate::node::log::Log;
 
 /// The filters of one request that still have to get their first message.

@@ -10,8 +10,6 @@ mod clean;
 mod counting;
 pub mod crowds;
 pub mod early_workers;
-pub mod filters;
-pub mod index;
 mod initial_presence;
 pub mod overlap;
 mod pacing;
@@ -19,7 +17,6 @@ pub mod presubscribe;
 mod quota;
 mod readers;
 pub mod sources;
-pub mod subscribers;
 pub mod sys;
 mod unsubscribe;
 
@@ -31,19 +28,20 @@ use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
 use state::{Added, Command, LogIndex, Outcome, Start, StoredOptions, Subscription, is_of_stream};
 use util::env;
 
-use self::index::IndexLock;
 use self::pacing::{FilterPacing, OwnedItems};
 use self::quota::CleanQuota;
-use self::sources::{Sources, shared_form};
+use self::sources::Sources;
 use self::sys::SysSubscribers;
 use crate::access::Acl;
 use crate::admission::{Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
+use crate::index::IndexLock;
 use crate::lease::{LeaseCheck, LeaseGate};
 use crate::node::LocalNode;
 use crate::observe::Observers;
 use crate::pacer::Pacer;
 use crate::quotas::QuotaEnforcer;
+use crate::topics::shared_form;
 
 /// Handles SUBSCRIBE and UNSUBSCRIBE, and keeps the routes of the cluster in step with the index.
 pub struct Subscriptions {

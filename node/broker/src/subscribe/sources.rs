@@ -16,6 +16,7 @@ use super::of_queue;
 use super::sys::shares_only_values;
 use crate::node::LocalNode;
 use crate::streams::{Streams, check_reading};
+use crate::topics::shared_form;
 use crate::work_queues::WorkQueues;
 
 /// Why a subscription is refused.
@@ -166,9 +167,4 @@ impl Sources {
 
 pub(crate) fn is_of_queue(filter: &str) -> bool {
     filter.starts_with(QUEUE_PREFIX) || filter.starts_with(WORKER_PREFIX)
-}
-
-/// The shared subscription that `$queue/FILTER` stands for, as in EMQX 5.
-pub(crate) fn shared_form(filter: &str) -> String {
-    format!("$share/{filter}")
 }

@@ -8,12 +8,12 @@ use session::{Cause, Conn, FILTERS_AT_ONCE};
 use state::{Command, Outcome, QUEUE_PREFIX};
 use util::sharded::WriteGuard;
 
-use super::index::{RouteChange, SubscriberIndex, is_shared};
 use super::pacing::held_bytes;
-use super::sources::shared_form;
 use super::{Subscriptions, take_batch};
+use crate::index::{RouteChange, SubscriberIndex, is_shared};
 use crate::lease::LeaseCheck;
 use crate::node::clients::owner_of;
+use crate::topics::shared_form;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {

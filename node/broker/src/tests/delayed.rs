@@ -10,7 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::bench::DELAYED_MAX;
 use super::*;
-use crate::leader::TICK_MS;
+use crate::node::clock::TICK_MS;
 use crate::publish::delayed::BATCH_FAN_OUT_MAX;
 
 const SECOND_MS: u64 = 1_000;

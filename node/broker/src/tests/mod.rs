@@ -18,6 +18,8 @@ mod group_rules;
 mod instructions;
 mod late_claims;
 mod late_retained;
+#[path = "../../../state/src/tests/layers.rs"]
+mod layers;
 mod leases;
 mod live_owner_whose_stream_is_down;
 mod live_readers;

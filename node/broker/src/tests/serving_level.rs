@@ -9,7 +9,7 @@ use state::{FEATURE_LEVEL, Outcome, Release, Subscription, WillFate};
 use tokio::sync::watch;
 
 use super::*;
-use crate::leader::TICK_MS;
+use crate::node::clock::TICK_MS;
 
 const OLD_LEVELS: [u32; 3] = [V0_1_FIRST, V0_1_SECOND, V0_1_THIRD];
 const DAY_MS: u64 = 86_400_000;

@@ -17,15 +17,16 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use util::env;
 
 use super::WorkerInfo;
-use super::answer::{Answer, Receipt, Verb};
 use super::hand_out::HandOut;
 use super::pool::{Pool, Proposal};
+use super::receipt::Receipt;
 use super::worker::WorkerSubscription;
 use super::worker_acl::{WorkerAcl, denial};
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
+use crate::topics::answer::{Answer, Verb};
 
 /// How often deadlines are checked, and the room of all workers is computed again.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);

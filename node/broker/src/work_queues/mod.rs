@@ -11,7 +11,6 @@
 //! flows     the queues of flows
 //! ```
 
-mod answer;
 mod dead;
 mod dispatch;
 mod expiry;
@@ -20,6 +19,7 @@ mod hand_out;
 mod held;
 mod inspect;
 mod pool;
+mod receipt;
 mod worker;
 mod worker_acl;
 
@@ -38,12 +38,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use util::env;
 use util::rate_limit::RateLimit;
 
-use self::answer::{Answer, Receipt};
 pub use self::dead::DeadLetter;
 use self::dispatch::{Dispatch, Event};
 use self::expiry::Expiry;
 pub use self::flows::FlowQueues;
 pub use self::inspect::{Job, JobPage};
+use self::receipt::Receipt;
 use self::worker::WorkerSubscription;
 use crate::SinkError;
 use crate::access::Acl;
@@ -52,6 +52,7 @@ use crate::backlog::oldest::OldestRecords;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::node::clients::owner_of;
+use crate::topics::answer::Answer;
 use state::DropReason;
 use state::limits::JOB_REASON_BYTES_MAX;
 
@@ -61,11 +62,6 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 /// Answers that may wait for the dispatch task before further ones are charged to their owners.
 const UNCHARGED_ANSWERS: usize = 4_096;
 const ANSWER_BYTES: usize = size_of::<Event>() + JOB_REASON_BYTES_MAX;
-
-/// The queue that a PUBLISH on `topic` is an answer for. `None`: it is no valid answer.
-pub(crate) fn answered_queue(topic: &str) -> Option<Arc<str>> {
-    Answer::parse(topic, &[]).ok().map(|answer| answer.queue)
-}
 
 /// A worker on this node.
 #[derive(Clone, Debug)]

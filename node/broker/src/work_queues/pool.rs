@@ -14,11 +14,12 @@ use state::{
 use util::env::{self, Instant};
 
 use super::WorkerInfo;
-use super::answer::{Answer, Receipt, Verb};
 use super::held::{Leased, RENEWAL_INTERVAL};
+use super::receipt::Receipt;
 use super::worker::{CrashLoop, Worker, WorkerSubscription};
 use crate::lease::NO_QUORUM;
 use crate::node::LocalNode;
+use crate::topics::answer::{Answer, Verb};
 
 /// How long a job waits here for a suitable worker before other nodes get a chance.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -10,8 +10,8 @@ use state::{JobResult, Lease, WORKER_PREFIX, WorkQueueConfig};
 use util::env::Instant;
 
 use super::WorkerInfo;
-use super::answer::Verb;
 use super::held::Held;
+use crate::topics::answer::Verb;
 
 /// Overdue jobs that a worker may hold besides its prefetch.
 const OVERDUE_MAX: usize = 64;

@@ -1,4 +1,6 @@
 //! The top-level modules depend one way. The map in `lib.rs` is the order: a module may use only those below it.
+//!
+//! The `broker` crate includes this file too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -297,7 +299,7 @@ fn load_children(parent: &Source, sources: &mut Vec<Source>) {
 
 #[test]
 fn no_module_depends_on_a_higher_one() {
-    let lib = include_str!("../lib.rs");
+    let lib = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/lib.rs"));
     let mut sources = Vec::new();
     load_children(&Source::new(Vec::new(), lib), &mut sources);
     let violations = violations(lib, &sources);

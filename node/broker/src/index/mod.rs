@@ -1,5 +1,9 @@
 //! The clean subscribers of this node, and the filters that it has announced to the cluster because of them.
 
+pub mod crowds;
+pub mod filters;
+pub mod subscribers;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,9 +17,9 @@ use util::heap;
 use util::linear::LinearMap;
 use util::sharded::ShardedRwLock;
 
-use super::crowds::Crowds;
-use super::filters::Filters;
-use super::subscribers::{Recipients, Subscriber, Subscribers, find};
+use self::crowds::Crowds;
+use self::filters::Filters;
+use self::subscribers::{Recipients, Subscriber, Subscribers, find};
 
 /// The index, as the components share it.
 pub type IndexLock = ShardedRwLock<SubscriberIndex>;

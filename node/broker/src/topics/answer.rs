@@ -5,16 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{ReasonCode, Version};
-use session::{AckTicket, Conn};
+use mqtt::ReasonCode;
 use state::limits::{JOB_DELAY_MAX_MS, JOB_REASON_BYTES_MAX};
-use state::{FailureReason, RefusalCause, WORKER_PREFIX, check_name, duration_ms, split_sink};
-
-use crate::lease::LeaseGate;
-use crate::publish::refusal::refuse;
+use state::{FailureReason, WORKER_PREFIX, check_name, duration_ms, split_sink};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(crate) enum Verb {
     Done,
     /// `None`: by the queue's ack timeout.
     Extend(Option<Duration>),
@@ -26,7 +22,7 @@ pub(super) enum Verb {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     pub queue: Arc<str>,
     pub job_id: u64,
     pub attempt: u32,
@@ -34,7 +30,7 @@ pub(super) struct Answer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum InvalidAnswer {
+pub(crate) enum InvalidAnswer {
     #[error("expected the job's topic, followed by /done, /extend, /release, /retry or /fail")]
     Topic,
     #[error("expected an empty payload, or a duration of at most 1d, such as 90s")]
@@ -42,7 +38,7 @@ pub(super) enum InvalidAnswer {
 }
 
 impl InvalidAnswer {
-    pub(super) fn code(self) -> ReasonCode {
+    pub(crate) fn code(self) -> ReasonCode {
         match self {
             Self::Topic => ReasonCode::TopicNameInvalid,
             Self::Duration => ReasonCode::PayloadFormatInvalid,
@@ -51,7 +47,7 @@ impl InvalidAnswer {
 }
 
 impl Answer {
-    pub(super) fn parse(topic: &str, payload: &[u8]) -> Result<Self, InvalidAnswer> {
+    pub(crate) fn parse(topic: &str, payload: &[u8]) -> Result<Self, InvalidAnswer> {
         let levels = || {
             let (queue, rest) = split_sink(topic.strip_prefix(WORKER_PREFIX)?);
             let mut levels = rest.filter(|_| check_name(queue).is_ok())?.split('/');
@@ -81,35 +77,6 @@ fn duration(payload: &[u8]) -> Result<Option<u32>, InvalidAnswer> {
 fn reason(payload: &[u8]) -> Arc<str> {
     let text = String::from_utf8_lossy(&payload[..payload.len().min(2 * JOB_REASON_BYTES_MAX)]);
     text[..text.floor_char_boundary(JOB_REASON_BYTES_MAX)].into()
-}
-
-/// The PUBACK that an answer is owed.
-pub(super) struct Receipt {
-    pub conn: Arc<Conn>,
-    /// `None` at QoS 0.
-    pub ticket: Option<AckTicket>,
-    pub gate: Arc<LeaseGate>,
-}
-
-impl Receipt {
-    /// Waits for the lease: without one, the job may have gone to another worker. If the lease returns, the epoch has
-    /// survived with its jobs. Otherwise the connection has ended, or the answer is refused.
-    pub(super) fn send(&self, code: ReasonCode) {
-        let Some(ticket) = self.ticket else { return };
-        let conn = self.conn.clone();
-        self.gate.when_leased(size_of::<Self>(), move |is_leased| {
-            if is_leased {
-                conn.acks().acknowledge(ticket, code);
-            } else {
-                refuse(&conn, Some(ticket), RefusalCause::NoLease);
-            }
-        });
-    }
-
-    /// An error would disconnect a 3.x client, which would then send the same answer again.
-    pub(super) fn refuse_for_good(&self, code: ReasonCode) {
-        self.send(if self.conn.version() == Version::V5 { code } else { ReasonCode::Success });
-    }
 }
 
 #[cfg(test)]

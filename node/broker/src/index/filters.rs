@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use state::clean_subscription_cost;
 
-use super::index::is_shared;
+use super::is_shared;
 
 /// The filters of a connection that has any.
 #[derive(Debug)]
