@@ -10,6 +10,7 @@ mod owner;
 mod reservation;
 mod scheduler;
 mod share;
+mod waits;
 
 pub use category::{Category, Class};
 pub use fair_queue::FairQueue;
@@ -18,6 +19,7 @@ pub use owner::{Owner, Requester};
 pub use reservation::{Exhausted, Priority, Reservation};
 pub use scheduler::{Lane, ReadScheduler, ReadSlot};
 pub use share::{Subdivision, equal_share, room_with_overdraft, water_level};
+pub use waits::{Resource, Throttled, Wait, Waits};
 
 #[cfg(test)]
 mod tests;

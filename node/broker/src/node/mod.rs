@@ -18,7 +18,7 @@ pub mod views;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use accounting::MemoryAccount;
+use accounting::{MemoryAccount, Waits};
 use backlog::MessageStore;
 use cluster::peer::Dial;
 use cluster::peer::forward::Forwarder;
@@ -63,6 +63,8 @@ pub struct NodeServices {
 pub struct LocalNode {
     pub log: Log,
     pub memory: Arc<MemoryAccount>,
+    /// Who is waiting in the node's fair queues.
+    pub waits: Arc<Waits>,
     pub queue_memory: Arc<QueueMemory>,
     /// Accounts for every message that is discarded.
     pub drops: Drops,
@@ -106,6 +108,7 @@ impl LocalNode {
             state: ShardedRwLock::new(State::new(queue_memory.clone())),
             views: views::Views::default(),
             memory: services.memory,
+            waits: Arc::default(),
             queue_memory,
             messages: services.messages,
             drops: Drops::default(),
