@@ -65,6 +65,7 @@ impl From<ChangeFailed> for ApiError {
                 | Unchanged::OverQuota(_),
             ) => ErrorKind::Conflict,
             ChangeFailed::Unchanged(Unchanged::Revoked) => ErrorKind::Unauthenticated,
+            ChangeFailed::UpgradeInProgress(_) => ErrorKind::Conflict,
             ChangeFailed::Abandoned(_) => ErrorKind::Unavailable,
         };
         Self::new(kind, failed.to_string())

@@ -10,16 +10,14 @@ use std::sync::Arc;
 use cluster::raft::{Completeness, ErasureMark, Persisted, Replica, SnapshotView};
 use futures::future::{BoxFuture, FutureExt as _};
 use state::limits::ONLINE_MAX;
-use state::{
-    Command, Contents, DelayedChange, Effect, Epoch, JobResult, LogIndex, NodeId, Outcome, Pack, PackError,
-    State, StreamCommand, WorkCommand,
-};
+use state::{Command, Contents, Effect, Epoch, LogIndex, NodeId, Outcome, Pack, PackError, State};
 use util::env;
 
 use crate::Broker;
 use crate::deliver::retained;
 use crate::index::Matches;
 use crate::index::subscribers::Recipients;
+use crate::log::{Proposal, Sponsor, Traits};
 
 /// The broker as Raft drives it.
 pub struct Applier(pub Arc<Broker>);
@@ -33,7 +31,8 @@ impl Replica for Applier {
             if is_live {
                 self.0.flushes.applied(index, &pack);
             }
-            self.0.node.lease.applied(index, is_live && pack.commands.iter().any(others_wait_for));
+            let is_awaited = is_live && pack.commands.iter().any(|command| Traits::of(command).is_awaited);
+            self.0.node.lease.applied(index, is_awaited);
             Ok(outcomes)
         })
     }
@@ -53,15 +52,7 @@ impl Replica for Applier {
             return are_many()
                 && self.0.index.read().matches(message.topic()).iter().any(Recipients::are_many);
         }
-        match command.operation() {
-            // Wills, messages that are due, and whatever closes connections.
-            Command::Sweep { .. }
-            | Command::Delayed(_)
-            | Command::Settings(_)
-            | Command::NodeUp { .. }
-            | Command::NodeDown { .. } => are_many(),
-            _ => false,
-        }
+        Traits::of(command).is_sweeping && are_many()
     }
 
     fn advance(&self, index: LogIndex) {
@@ -291,7 +282,8 @@ impl Applier {
             }
             Effect::ReplayNext { client, node, epoch, incarnation } => {
                 if local.is_current(node, epoch) {
-                    broker.pacer.pace_replay(client, incarnation);
+                    let sponsor = Sponsor::Requester(local.requester_of(&client));
+                    local.log.submit(Proposal::new(sponsor, Command::Replay { client, incarnation }), drop);
                 }
             }
             Effect::Settings(change) => broker.acl.enforce(&change),
@@ -311,34 +303,6 @@ impl Applier {
                 }
             }
         }
-    }
-}
-
-/// Whether another node may be waiting for this command to be applied everywhere.
-fn others_wait_for(command: &Command) -> bool {
-    match command.operation() {
-        Command::RouteAdd { .. }
-        | Command::Subscribe { .. }
-        | Command::Usage(state::UsageReport::CleanSubscriptions { .. })
-        | Command::SubscribeClient { .. }
-        | Command::UnsubscribeClient { .. }
-        | Command::NodeUp { .. }
-        // Nobody waits for that node any more.
-        | Command::NodeDown { .. }
-        | Command::Settings(_)
-        | Command::Drain { .. } => true,
-        // See `Log::barrier`.
-        Command::Sweep { clients, routes } => clients.is_empty() && routes.is_empty(),
-        Command::Rebalance(command) => !matches!(command, state::RebalanceCommand::Report { .. }),
-        Command::Stream(command) => !matches!(command, StreamCommand::Read(_) | StreamCommand::Finish(_)),
-        Command::WorkQueue(WorkCommand::Report(report)) => {
-            report.results.iter().any(|(_, result)| matches!(result, JobResult::DoneLate { .. }))
-        }
-        Command::WorkQueue(_) | Command::Append { .. } => true,
-        Command::Delayed(change) => matches!(change, DelayedChange::Cancel { .. } | DelayedChange::Deliver { .. }),
-        // It may be part of any of them.
-        Command::Part { last, .. } => *last,
-        _ => command.published().is_some_and(|message| message.retain),
     }
 }
 

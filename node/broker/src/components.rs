@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use session::Path;
 use state::State;
 use state::limits::DelayPolicy;
 use state::shared::Sharing;
@@ -25,7 +24,6 @@ use crate::index::{IndexLock, SubscriberIndex};
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::pacer::Pacer;
 use crate::publish::Publisher;
 use crate::publish::delayed::DelayedMessages;
 use crate::shared::SharedSubscriptions;
@@ -80,7 +78,6 @@ pub struct Broker {
     pub work_queues: Arc<WorkQueues>,
     pub flow_queues: Arc<FlowQueues>,
     pub(crate) index: Arc<IndexLock>,
-    pub(crate) pacer: Arc<Pacer>,
     pub(crate) queues: Arc<SessionQueues>,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) shared: Arc<SharedSubscriptions>,
@@ -93,12 +90,12 @@ pub struct Broker {
 impl Broker {
     pub fn new(services: NodeServices, config: BrokerConfig) -> Arc<Self> {
         let (store, peers) = (services.messages.clone(), services.peers.clone());
-        let node = LocalNode::new(services);
-        let (observers, log_ins, stamps) =
-            (Observers::new(config.events), Arc::default(), SenderStamps::new(&node));
-        let index = Arc::new(IndexLock::new(SubscriberIndex::new(&node.memory)));
-        let pacer = Pacer::new(&node, &index, Path::Log);
-        let backlogs = Backlogs::new(&node, &pacer, store, peers, config.backlog);
+        let index = Arc::new(IndexLock::new(SubscriberIndex::new(&services.memory)));
+        let node = LocalNode::new(services, &index);
+        let observers = Observers::new(config.events);
+        let log_ins = Arc::default();
+        let stamps = SenderStamps::new(&node);
+        let backlogs = Backlogs::new(&node, store, peers, config.backlog);
         let quotas = QuotaEnforcer::new(&node);
         let admission = StateAdmission::new(&node, &index, &quotas);
         let acl = Acl::new(&node, &observers, config.permissions);
@@ -118,15 +115,12 @@ impl Broker {
             &dispatcher,
             &shared,
             &delayed,
-            &pacer,
-            Pacer::new(&node, &index, Path::Direct),
         );
         let streams = Streams::new(&node, &acl, &backlogs);
         let work_queues = WorkQueues::new(&node, &gate, &acl, &backlogs);
         let sources = Sources::new(&node, &streams, &work_queues);
-        let subscriptions = Subscriptions::new(
-            &node, &gate, &acl, &admission, &quotas, &observers, &index, &queues, &pacer, sources,
-        );
+        let subscriptions =
+            Subscriptions::new(&node, &gate, &acl, &admission, &quotas, &observers, &index, &queues, sources);
         let presubscriptions = Presubscriptions::new(&node, &acl, &observers, &log_ins, &subscriptions);
         let events = ConnectionEvents::new(&node, &observers, &log_ins, &dispatcher, &shared);
         let flushes = Flushes::new(&node);
@@ -141,7 +135,6 @@ impl Broker {
                 &presubscriptions,
                 &queues,
                 &events,
-                &pacer,
                 &flushes,
             ),
             disconnect: DisconnectHandler::new(
@@ -151,7 +144,6 @@ impl Broker {
                 &shared,
                 &queues,
                 &events,
-                &pacer,
                 &publisher,
             ),
             flow_queues: FlowQueues::new(&node, &backlogs),
@@ -178,7 +170,6 @@ impl Broker {
             subscriptions,
             presubscriptions,
             index,
-            pacer,
             queues,
             dispatcher,
             shared,
@@ -237,7 +228,6 @@ impl Broker {
             work_queues: _,
             flow_queues: _,
             index: _,
-            pacer: _,
             queues: _,
             dispatcher: _,
             shared: _,

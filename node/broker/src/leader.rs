@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use util::env;
 
 use crate::index::IndexLock;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 use crate::node::clock::TICK_MS;
 use crate::publish::delayed::DelayedMessages;
@@ -43,7 +44,7 @@ impl LeaderDuties {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {
-                    let (now, is_idle) = (env::now(), self.node.log.idle_ticks.begin_tick());
+                    let (now, is_idle) = (env::now(), self.node.log.idle_ticks().begin_tick());
                     if now.saturating_duration_since(reported) >= WALL_CLOCK_INTERVAL {
                         reported = now;
                         self.node.report_wall_clock();
@@ -61,10 +62,10 @@ impl LeaderDuties {
                         // One tick at a time, or they would pile up while nothing can be committed.
                         let elapsed_ms = now.saturating_duration_since(last).as_millis() as u64;
                         last = now;
-                        tick = Some(self.node.log.propose_with_signal(self.tick(elapsed_ms)));
+                        tick = Some(self.propose(self.tick(elapsed_ms)));
                         self.forget_removed_members(&members);
                         if is_alone {
-                            self.node.log.idle_ticks.watch();
+                            self.node.log.idle_ticks().watch();
                         }
                     }
                 }
@@ -100,18 +101,25 @@ impl LeaderDuties {
         }
     }
 
+    /// The receiver completes when the command is done, whatever its outcome.
+    fn propose(&self, command: Command) -> oneshot::Receiver<()> {
+        let (done, ended) = oneshot::channel();
+        self.node.log.submit(Proposal::of_node(command), move |_| drop(done));
+        ended
+    }
+
     fn withhold_tick(&self) -> bool {
         let (state, now_ms) = (self.node.state(), self.node.clock.lead());
         self.node.is_clock_known()
             && !state.needs_tick(now_ms)
-            && self.node.log.idle_ticks.withhold(now_ms, state.cluster().clock_ms())
+            && self.node.log.idle_ticks().withhold(now_ms, state.cluster().clock_ms())
     }
 
     /// Proposes `Removed` for former members, including those that left below the serving level.
     fn forget_removed_members(&self, members: &[NodeId]) {
         let removed = self.node.state().cluster().removed_clock_reporters(members);
         for node in removed {
-            self.node.log.propose_detached(Command::Removed { node });
+            self.node.log.submit(Proposal::of_node(Command::Removed { node }), drop);
         }
     }
 
@@ -129,7 +137,7 @@ impl LeaderDuties {
             // The sender is dropped, so the receiver completes and the search continues at once.
             return due.more.then(|| oneshot::channel().1);
         }
-        Some(self.node.log.propose_with_signal(Command::Sweep { clients: due.clients, routes: due.routes }))
+        Some(self.propose(Command::Sweep { clients: due.clients, routes: due.routes }))
     }
 }
 

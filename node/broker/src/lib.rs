@@ -26,10 +26,11 @@
 //!   access        authentication, ACLs, bans
 //!   lease         requests that wait for the lease
 //! This node
-//!   pacer         commands that wait for their turn
 //!   sink_error    changes of streams and work queues
 //!   node          its replica of the state, its epoch, its clock, its connections
 //!   observe       audit log, events, drops, traces
+//!   log           the entrance to the replicated log
+//!   pacing        the turns and the window of the log and of the forward streams
 //! Plain types
 //!   index         the clean subscribers of this node
 //!   tenants       tenants whose histories must go
@@ -54,9 +55,10 @@ mod index;
 mod leader;
 mod lease;
 mod lifecycle;
+mod log;
 mod node;
 mod observe;
-mod pacer;
+mod pacing;
 mod publish;
 mod quotas;
 mod service;
@@ -81,12 +83,12 @@ pub use components::{Broker, BrokerConfig};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
 pub use lease::LeaseLossRules;
+pub use log::ChangeFailed;
+pub use log::credential::{inherit_credential, with_credential};
 pub use mqtt::topic::as_level;
 pub use node::NodeServices;
 pub use node::clients::Clients;
 pub use node::clock::ClusterClock;
-pub use node::credential::{inherit_credential, with_credential};
-pub use node::log::ChangeFailed;
 pub use node::views::View;
 pub use observe::drops::{DropStage, DropSummary, Drops};
 pub use observe::{audit, events, telemetry, trace};

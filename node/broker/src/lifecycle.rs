@@ -94,10 +94,9 @@ impl Broker {
     /// Before a planned stop: waits for the publishes and releases that closed connections have left waiting for a turn.
     pub async fn finish_paced(&self) {
         let deadline = env::now() + PACED_TIMEOUT;
-        while !(self.pacer.is_drained()
-            && self.publisher.cheap_pacer.is_drained()
-            && self.publisher.direct_pacer.is_drained())
-        {
+        let forwards = &self.publisher.direct_pacer;
+        // The end of the epoch follows what is in flight to the log, but not forwards.
+        while !self.node.log.pacer.is_drained() || !forwards.is_drained() || forwards.has_permits_out() {
             if env::now() >= deadline || !self.node.may_acknowledge() {
                 tracing::warn!(
                     "stopping with requests still queued; unacknowledged publishes among them are dropped"

@@ -5,10 +5,10 @@ use std::io;
 use cluster::raft::Abandoned;
 use mqtt::tenant;
 use state::limits::TOMBSTONES_MAX;
-use state::{Command, Outcome, SyntaxError, Unchanged};
+use state::{Command, Outcome, SyntaxError, Unchanged, Unsupported};
 
+use crate::log::ChangeFailed;
 use crate::node::LocalNode;
-use crate::node::log::ChangeFailed;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
@@ -35,9 +35,21 @@ pub enum SinkError {
     TooFragmented,
     #[error("the purge is incomplete after {purged} messages, and has to be repeated: {cause}")]
     Incomplete { purged: u64, cause: Box<Self> },
+    #[error(transparent)]
+    UpgradeInProgress(#[from] Unsupported),
     /// A change may still be applied.
     #[error(transparent)]
     Abandoned(#[from] Abandoned),
+}
+
+impl From<ChangeFailed> for SinkError {
+    fn from(failed: ChangeFailed) -> Self {
+        match failed {
+            ChangeFailed::Unchanged(why) => why.into(),
+            ChangeFailed::UpgradeInProgress(unsupported) => unsupported.into(),
+            ChangeFailed::Abandoned(abandoned) => abandoned.into(),
+        }
+    }
 }
 
 impl LocalNode {
@@ -56,11 +68,9 @@ impl LocalNode {
     /// messages it has removed or moved.
     pub(crate) async fn change_sink(&self, command: Command) -> Result<u64, SinkError> {
         self.report_date();
-        match self.log.outcome_of(command).await {
-            Ok(Outcome::Counted(count)) => Ok(count),
-            Ok(_) => Ok(0),
-            Err(ChangeFailed::Unchanged(why)) => Err(why.into()),
-            Err(ChangeFailed::Abandoned(abandoned)) => Err(abandoned.into()),
+        match self.log.change(command).await? {
+            Outcome::Counted(count) => Ok(count),
+            _ => Ok(0),
         }
     }
 

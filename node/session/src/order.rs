@@ -21,7 +21,7 @@ pub const UNDER_WAY_MAX_BYTES: usize = 2 << 20;
 /// A client with this many bytes in flight is a bulk publisher: it is not read while the log is saturated.
 const BULK_BYTES: usize = 32 << 10;
 /// What a publisher takes in the fair queue while it waits for its turn.
-const WAITER_BYTES: usize = 384;
+const WAITER_BYTES: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
@@ -63,6 +63,8 @@ pub struct PublishOrder {
     is_memory_short: bool,
     /// The held messages wait for their owner's turn at the log. Thousands of connections may, so none has an allowance.
     awaits_turn: bool,
+    /// The publisher has a place in the fair queue.
+    is_queued: bool,
     /// Too much is waiting for the log.
     congested: bool,
     /// It is a bulk publisher, and the log is saturated.
@@ -154,9 +156,15 @@ impl PublishOrder {
         }
     }
 
-    /// The next publish has to wait for its owner's turn at the log.
-    pub fn await_turn(&mut self) {
+    /// The next publish has to wait for its turn. Returns whether the publisher must join the fair queue for that.
+    pub fn await_turn(&mut self) -> bool {
         self.awaits_turn = true;
+        !std::mem::replace(&mut self.is_queued, true)
+    }
+
+    /// The publisher has left the fair queue.
+    pub fn begin_turn(&mut self) {
+        self.is_queued = false;
     }
 
     /// The size of the held publishes, if they wait for their owner's turn.

@@ -63,7 +63,7 @@ impl<'a> Sink<'a> {
             }
             SinkError::EmptySelector => ApiError::invalid(error),
             SinkError::UnknownTenant(_) => ApiError::new(ErrorKind::NotFound, error.to_string()),
-            SinkError::TooFragmented => conflict(error.to_string()),
+            SinkError::TooFragmented | SinkError::UpgradeInProgress(_) => conflict(error.to_string()),
             SinkError::Abandoned(_) | SinkError::Incomplete { .. } => {
                 ApiError::new(ErrorKind::Unavailable, error.to_string())
             }

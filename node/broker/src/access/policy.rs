@@ -8,6 +8,7 @@ use mqtt::Tenant;
 use state::{Change, Command, State, TenantRules};
 
 use super::Acl;
+use crate::log::Proposal;
 
 /// What a node's configuration says about permissions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,6 +117,6 @@ impl Directory for Acl {
 
     fn renew(&self, name: Arc<str>, user: User, decided: Box<dyn FnOnce() + Send>) {
         let change = Change::RenewVerifier { name, user };
-        self.node.log.propose(Command::Settings(change), Box::new(move |_| decided()));
+        self.node.log.submit(Proposal::of_node(Command::Settings(change)), move |_| decided());
     }
 }

@@ -20,6 +20,7 @@ use util::rate_limit::RateLimit;
 use self::overdraft::Overdraft;
 use crate::index::IndexLock;
 use crate::index::filters::Filters;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 use crate::quotas::QuotaEnforcer;
 use crate::topics::final_topic;
@@ -191,7 +192,7 @@ impl StateAdmission {
         let max = usage.max_budget(Class::State);
         let has_changed = known.max != max || known.current.abs_diff(current) > max / REPORT_DIVISOR;
         if has_changed && self.node.may_acknowledge() && self.reports.permit().is_some() {
-            self.node.log.propose_detached(Command::StateBudget(StateBudget { max, current }));
+            self.node.log.submit(Proposal::of_node(Command::StateBudget(StateBudget { max, current })), drop);
         }
     }
 

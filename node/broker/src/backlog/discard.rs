@@ -8,7 +8,6 @@ use state::{Command, ConsumerId, Discard, Frozen, FrozenBacklogs, Needed, Outcom
 use util::env;
 
 use super::Backlogs;
-use crate::node::log::ChangeFailed;
 use crate::{SinkError, View};
 
 /// The size of one command.
@@ -77,11 +76,9 @@ impl Backlogs {
         for (gaps, consumers) in plan.await? {
             for consumers in consumers.chunks(CONSUMERS_MAX).map(<[_]>::to_vec) {
                 let command = Command::Discard(Discard { gaps: gaps.clone(), consumers });
-                match self.node.log.outcome_of(command).await {
-                    Ok(Outcome::Counted(count)) => total += count,
-                    Ok(_) => return Err(cluster::raft::Abandoned.into()),
-                    Err(ChangeFailed::Unchanged(why)) => return Err(why.into()),
-                    Err(ChangeFailed::Abandoned(abandoned)) => return Err(abandoned.into()),
+                match self.node.log.change(command).await? {
+                    Outcome::Counted(count) => total += count,
+                    _ => return Err(cluster::raft::Abandoned.into()),
                 }
             }
         }

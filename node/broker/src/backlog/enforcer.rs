@@ -15,6 +15,7 @@ use util::env::{self, Instant};
 
 use super::janitor::Fingerprint;
 use super::{Backlogs, INTERVAL};
+use crate::log::Sponsor;
 
 /// The pause after a round is this many times the duration of its planning, up to `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 20;
@@ -139,7 +140,7 @@ impl Enforcer {
         if node.state().cluster().over_share_of(node.me) == expected {
             return true;
         }
-        node.log.propose_and_wait(Command::OverShare(Arc::new(over_share))).await.is_ok()
+        node.log.submit_and_wait(Sponsor::Node, Command::OverShare(Arc::new(over_share))).await.is_ok()
     }
 
     fn report(&mut self, enforcement: &Enforcement, budget_bytes: u64) {

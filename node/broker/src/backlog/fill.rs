@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use accounting::{Category, Lane, Owner, Reservation};
+use accounting::{Category, Lane, Owner, Requester, Reservation};
 use state::limits::{LOAD_BYTES, UNDER_PRESSURE, WhenFull};
 use state::{Address, Advance, Body, CONSUMER_PREFIX, Command, ConsumerId, Evictor, Loaded, Size};
 use tokio::sync::oneshot;
@@ -14,6 +14,8 @@ use util::env;
 use super::Backlogs;
 use super::properties::message_at;
 use super::reads::{RECORD_OVERHEAD_BYTES, footprint};
+use crate::log::{Proposal, Sponsor};
+use crate::pacing::{Cost, Ticket};
 
 /// Pause after a failed read, in which the record may be repaired.
 const READ_RETRY: Duration = Duration::from_millis(250);
@@ -64,24 +66,22 @@ impl Backlogs {
 
     async fn propose_page(self: &Arc<Self>, advance: Advance, memory: Reservation) -> bool {
         let bytes = payload_bytes(&advance);
-        let (owner, messages) = (self.owner_of(&advance.consumer), advance.entries.len());
+        let client =
+            if let ConsumerId::Session(client) = &advance.consumer { Some(client.clone()) } else { None };
+        let requester = Requester { owner: self.owner_of(&advance.consumer), client };
+        let ticket = Ticket::unordered(requester, Cost::of_page(advance.entries.len(), bytes));
         let must_wait =
             move |this: &Self| bytes as u64 > 2 * UNDER_PRESSURE.bytes && this.queue_budget.is_overdrawn();
         let (this, (done, applied)) = (self.clone(), oneshot::channel());
-        self.pacer.pace_page(owner, messages, bytes, move |permit| {
+        self.node.log.pacer.pace(ticket, move |permit| {
             // The log accounts for it from here on.
             drop(memory);
             // Thousands of pages may have been read before the first was applied.
             if must_wait(&this) || !this.is_wanted(&advance.consumer) {
                 return;
             }
-            this.node.log.propose(
-                Command::Advance(vec![advance]),
-                Box::new(move |result| {
-                    drop(permit);
-                    let _ = done.send(result.is_ok());
-                }),
-            );
+            let proposal = Proposal::new(Sponsor::Paid(permit), Command::Advance(vec![advance]));
+            this.node.log.submit(proposal, move |result| _ = done.send(result.is_ok()));
         });
         let is_applied = applied.await.unwrap_or(false);
         // The page would only be read and discarded again.

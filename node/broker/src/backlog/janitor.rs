@@ -17,6 +17,7 @@ use util::workers::run_in_background;
 
 use super::repair::Generation;
 use super::{Backlogs, INTERVAL};
+use crate::log::Sponsor;
 use crate::node::LocalNode;
 
 /// The pause after a round is this many times the duration of its local work, within these bounds.
@@ -298,7 +299,7 @@ impl Backlogs {
                 continue;
             }
             has_proposed = true;
-            if self.node.log.propose_and_wait(Command::Advance(advances)).await.is_err() {
+            if self.node.log.submit_and_wait(Sponsor::Node, Command::Advance(advances)).await.is_err() {
                 break;
             }
         }

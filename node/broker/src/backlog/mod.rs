@@ -51,10 +51,9 @@ use self::janitor::Janitor;
 use self::queue_budget::QueueBudget;
 use self::repair::Repair;
 use crate::View;
+use crate::log::{Log, Proposal, Sponsor};
 use crate::node::LocalNode;
-use crate::node::log::Log;
 use crate::node::tasks::{spawn_until, spawn_when_serving};
-use crate::pacer::Pacer;
 
 /// How often pressure is checked, and the janitor looks for work.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -92,7 +91,6 @@ pub struct BacklogStats {
 
 pub struct Backlogs {
     node: Arc<LocalNode>,
-    pub(crate) pacer: Arc<Pacer>,
     store: Arc<MessageStore>,
     pub repair: Repair,
     heads: heads::HeadCache,
@@ -115,7 +113,6 @@ pub struct Backlogs {
 impl Backlogs {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
-        pacer: &Arc<Pacer>,
         store: Arc<MessageStore>,
         peers: Arc<dyn Dial>,
         budget: BacklogBudget,
@@ -124,7 +121,6 @@ impl Backlogs {
         store.set_memory_limit(node.memory.usage().limit);
         Arc::new(Self {
             node: node.clone(),
-            pacer: pacer.clone(),
             repair: Repair::new(node.clone(), store.clone(), peers),
             store,
             disk_budget: AtomicU64::new(budget.disk_bytes),
@@ -198,7 +194,9 @@ impl Backlogs {
             let pin = store.pin();
             (applied.at.index, node.view(&node.state(), State::freeze), pin)
         };
-        self.node.log.propose(Log::no_op(), Box::new(move |applied| drop(done.send(applied.map(freeze)))));
+        self.node
+            .log
+            .submit(Proposal::of_node(Log::no_op()), move |applied| drop(done.send(applied.map(freeze))));
         frozen.await.unwrap_or(Err(Abandoned))
     }
 
@@ -273,7 +271,7 @@ impl Backlogs {
             }
             if pressure != reported {
                 // A new epoch reports again.
-                let _ = self.node.log.propose_and_wait(Command::Pressure(pressure)).await;
+                let _ = self.node.log.submit_and_wait(Sponsor::Node, Command::Pressure(pressure)).await;
             }
         }
     }

@@ -8,6 +8,7 @@ use state::{Command, SpillRules};
 use util::env;
 
 use super::{Backlogs, INTERVAL};
+use crate::log::Sponsor;
 
 /// Spilling starts when inline messages take this fraction of the queues' budget. Below it, a client that returns soon
 /// costs no disk I/O.
@@ -39,7 +40,7 @@ impl Backlogs {
                     ticks.tick().await;
                 }
                 if self.spill_rules().is_none()
-                    || self.node.log.propose_and_wait(Command::Spill { clients }).await.is_err()
+                    || self.node.log.submit_and_wait(Sponsor::Node, Command::Spill { clients }).await.is_err()
                 {
                     break;
                 }

@@ -10,9 +10,9 @@ use super::conflicts::ClientIdConflicts;
 use super::events::ConnectionEvents;
 use crate::access::log_in::LogInPolicy;
 use crate::deliver::queue::SessionQueues;
+use crate::log::{ChangeFailed, Proposal, Sponsor, Urgency};
 use crate::node::LocalNode;
-use crate::node::log::ChangeFailed;
-use crate::pacer::Pacer;
+use crate::node::clients::requester_of;
 use crate::publish::Publisher;
 use crate::shared::SharedSubscriptions;
 use crate::subscribe::Subscriptions;
@@ -25,13 +25,11 @@ pub struct DisconnectHandler {
     shared: Arc<SharedSubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
-    pacer: Arc<Pacer>,
     publisher: Arc<Publisher>,
     pub conflicts: ClientIdConflicts,
 }
 
 impl DisconnectHandler {
-    #[expect(clippy::too_many_arguments, reason = "a component names each of its dependencies")]
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         log_ins: &Arc<LogInPolicy>,
@@ -39,7 +37,6 @@ impl DisconnectHandler {
         shared: &Arc<SharedSubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
-        pacer: &Arc<Pacer>,
         publisher: &Arc<Publisher>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -49,7 +46,6 @@ impl DisconnectHandler {
             shared: shared.clone(),
             queues: queues.clone(),
             events: events.clone(),
-            pacer: pacer.clone(),
             publisher: publisher.clone(),
             conflicts: ClientIdConflicts::default(),
         })
@@ -82,40 +78,25 @@ impl DisconnectHandler {
         };
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { expiry_s, sent, ..Release::new(client.clone(), incarnation, will) };
+        let sponsor = Sponsor::Requester(requester_of(conn));
         // With the policy `refuse`, the client could not connect to another node before this is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
-            let (paced, command) =
-                (self.pacer.cost_of_release(&release), log_off(&self.node, release, gone(why)));
-            if let Some((owner, cost)) = paced {
-                let node = self.node.clone();
-                self.pacer.pace(owner, cost, move |permit| {
-                    node.log.propose(command, Box::new(move |_| drop(permit)))
-                });
-            } else {
-                self.node.log.propose_deferred(command);
-            }
+            let proposal = Proposal::new(sponsor, log_off(&self.node, release, gone(why)));
+            self.node.log.submit(proposal.with(Urgency::Deferred), drop);
             return conn.disconnect_recorded();
         }
         // A takeover may overtake a release that waits, which must not lose a new expiry interval.
         let may_wait = !blocks_reconnect && expiry_s.is_none();
         let fires_will = will == WillFate::Fire && self.node.state().sessions().has_will(client);
-        let (node, pacer, ended, why) = (self.node.clone(), self.pacer.clone(), conn.clone(), gone(why));
+        let node = self.node.clone();
+        let ended = conn.clone();
         let propose = move || {
-            pacer.pace_release(release, move |release, permit| {
-                // Whether it was committed or abandoned, the client has nothing more to wait for.
-                let done = Box::new(move |_| {
-                    drop(permit);
-                    ended.disconnect_recorded();
-                });
-                let command = log_off(&node, release, why);
-                if fires_will {
-                    node.log.propose(command, done);
-                } else {
-                    // It is batched with claims, and may wait a few milliseconds for them.
-                    node.log.propose_while(command, Box::new(|| true), done);
-                }
-            });
+            // Without a will it is batched with claims, and may wait a few milliseconds for them.
+            let urgency = if fires_will { Urgency::Now } else { Urgency::While(Box::new(|| true)) };
+            let proposal = Proposal::new(sponsor, log_off(&node, release, gone(why))).with(urgency);
+            // Whether it was committed or abandoned, the client has nothing more to wait for.
+            node.log.submit(proposal, move |_| ended.disconnect_recorded());
         };
         if may_wait && fires_will {
             self.publisher.hold_will(conn, Box::new(propose));
@@ -131,7 +112,7 @@ impl DisconnectHandler {
     /// This node's epoch ended before the outcome was known.
     pub async fn end_session(&self, client: &str) -> Result<(), ChangeFailed> {
         let claim = Claim::new(client.into(), Claimant::Nobody);
-        self.node.log.change(Command::Claim(claim)).await
+        self.node.log.change(Command::Claim(claim)).await.map(drop)
     }
 
     /// Discards a persistent session's queue, and returns the number of messages.
@@ -139,7 +120,7 @@ impl DisconnectHandler {
     /// # Errors
     /// See [`ChangeFailed`].
     pub async fn purge_session(&self, client: &str) -> Result<u64, ChangeFailed> {
-        let outcome = self.node.log.outcome_of(Command::PurgeSession { client: client.into() }).await?;
+        let outcome = self.node.log.change(Command::PurgeSession { client: client.into() }).await?;
         Ok(if let state::Outcome::Counted(count) = outcome { count } else { 0 })
     }
 

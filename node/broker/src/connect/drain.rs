@@ -8,8 +8,8 @@ use session::{Cause, Conn, Reason};
 use state::{Command, Drain, NodeId};
 use tokio::sync::watch;
 
+use crate::log::{ChangeFailed, Proposal};
 use crate::node::LocalNode;
-use crate::node::log::ChangeFailed;
 
 /// Whether and how this node drains, over all its epochs.
 pub struct Drainer {
@@ -48,7 +48,7 @@ impl Drainer {
     /// # Errors
     /// See [`ChangeFailed`]: `NotFound` is a node that is down.
     pub async fn drain_node(&self, node: NodeId, drain: Option<Drain>) -> Result<(), ChangeFailed> {
-        self.node.log.change(Command::Drain { node, drain }).await
+        self.node.log.change(Command::Drain { node, drain }).await.map(drop)
     }
 
     /// Whether and how this node drains, and changes of that.
@@ -98,7 +98,7 @@ impl Drainer {
     pub(crate) fn announce(&self) {
         let drain = *self.requested.borrow();
         if drain.is_some() {
-            self.node.log.propose_detached(Command::Drain { node: self.node.me, drain });
+            self.node.log.submit(Proposal::of_node(Command::Drain { node: self.node.me, drain }), drop);
         }
     }
 

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use state::{Command, LogIndex, NodeId, Pack};
 use util::env::{self, Instant};
 
+use crate::log::Proposal;
 use crate::node::LocalNode;
 
 /// How long a node that hangs, or is cut off, holds up a waiter.
@@ -46,14 +47,11 @@ impl Flushes {
     /// Calls `resume` when `node` has answered, after [`FLUSH_TIMEOUT`], or when this node's epoch has ended.
     pub(crate) fn request(self: &Arc<Self>, node: NodeId, resume: Resume) {
         let this = self.clone();
-        self.node.log.propose(
-            Command::Flush { node },
-            Box::new(move |result| {
-                let Ok(applied) = result else { return resume() };
-                let (index, deadline) = (applied.at.index, env::now() + FLUSH_TIMEOUT);
-                this.waiters.lock().push(Waiter { node, index, deadline, resume });
-            }),
-        );
+        self.node.log.submit(Proposal::of_node(Command::Flush { node }), move |result| {
+            let Ok(applied) = result else { return resume() };
+            let (index, deadline) = (applied.at.index, env::now() + FLUSH_TIMEOUT);
+            this.waiters.lock().push(Waiter { node, index, deadline, resume });
+        });
     }
 
     /// Answers the requests in a pack that has just been applied, and resumes the waiters that it answers.
@@ -70,7 +68,7 @@ impl Flushes {
         }
         if is_requested && self.node.is_alive() {
             let node = self.node.clone();
-            let answer = move || node.log.propose_detached(Command::Flushed { upto: index });
+            let answer = move || node.log.submit(Proposal::of_node(Command::Flushed { upto: index }), drop);
             match self.after_reads.get() {
                 Some(after_reads) => after_reads(Box::new(answer)),
                 None => answer(),

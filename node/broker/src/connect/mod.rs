@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::{Owner, Requester};
 use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, ReasonCode};
 use parking_lot::Mutex;
@@ -33,8 +34,8 @@ use crate::access::log_in::LogInPolicy;
 use crate::admission::{Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::lease::{LeaseCheck, LeaseGate, refuse_without_lease};
+use crate::log::{Proposal, Sponsor, Urgency};
 use crate::node::LocalNode;
-use crate::pacer::{Pacer, Permit};
 use crate::publish::stamps::SenderStamps;
 use crate::subscribe::presubscribe::Presubscriptions;
 
@@ -81,7 +82,6 @@ pub(crate) struct ConnectHandler {
     presubscriptions: Arc<Presubscriptions>,
     queues: Arc<SessionQueues>,
     events: Arc<ConnectionEvents>,
-    pacer: Arc<Pacer>,
     flushes: Arc<Flushes>,
     /// Connections whose claim is on its way through the log, by connection id.
     claiming: Mutex<BTreeMap<u64, Arc<Conn>>>,
@@ -99,7 +99,6 @@ impl ConnectHandler {
         presubscriptions: &Arc<Presubscriptions>,
         queues: &Arc<SessionQueues>,
         events: &Arc<ConnectionEvents>,
-        pacer: &Arc<Pacer>,
         flushes: &Arc<Flushes>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -112,7 +111,6 @@ impl ConnectHandler {
             presubscriptions: presubscriptions.clone(),
             queues: queues.clone(),
             events: events.clone(),
-            pacer: pacer.clone(),
             flushes: flushes.clone(),
             claiming: Mutex::default(),
         })
@@ -194,8 +192,7 @@ impl ConnectHandler {
         }
     }
 
-    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake. An expensive claim
-    /// waits for its turn.
+    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake.
     fn claim(self: &Arc<Self>, mut pending: PendingConnect) {
         // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim must not
         // follow that one. If it is in a log already, `accept` releases the client id.
@@ -205,29 +202,12 @@ impl ConnectHandler {
             pending.has_flushed = true;
             return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
         }
-        let Some((owner, cost)) = self.pacer.cost_of_log_in(&pending.claim) else {
-            return self.propose_claim(pending, Permit::EXEMPT);
-        };
-        self.pacer.pace(owner, cost, move |permit| {
-            if !this.refuse_if_superseded(&pending) {
-                this.propose_claim(pending, permit);
-            }
-        });
-    }
-
-    fn propose_claim(self: &Arc<Self>, pending: PendingConnect, permit: Permit) {
-        let this = self.clone();
-        let command = Command::Claim(pending.claim.clone());
+        let client = &pending.claim.client;
+        let requester = Requester::client(Owner::of_client(pending.claim.user(), client), client.clone());
         let conn = pending.conn.clone();
-        let is_needed = Box::new(move || !conn.is_closing());
-        self.node.log.propose_while(
-            command,
-            is_needed,
-            Box::new(move |result| {
-                drop(permit);
-                this.claim_applied(pending, result);
-            }),
-        );
+        let proposal = Proposal::new(Sponsor::Requester(requester), Command::Claim(pending.claim.clone()))
+            .with(Urgency::While(Box::new(move || !conn.is_closing())));
+        self.node.log.submit(proposal, move |result| this.claim_applied(pending, result));
     }
 
     /// The node whose connection this claim would end with a will. The client may have sent DISCONNECT there a moment
@@ -368,12 +348,11 @@ impl ConnectHandler {
 
     /// Releases a client id that was claimed for a connection that ended meanwhile.
     fn release(&self, client: &Arc<str>, incarnation: Incarnation) {
-        let (client, will) = (client.clone(), WillFate::Fire);
-        let release = Release::new(client, incarnation, will);
-        let node = self.node.clone();
-        self.pacer.pace_release(release, move |release, permit| {
-            node.log.propose(log_off(&node, release, Gone::Lost), Box::new(move |_| drop(permit)));
-        });
+        let command =
+            log_off(&self.node, Release::new(client.clone(), incarnation, WillFate::Fire), Gone::Lost);
+        self.node
+            .log
+            .submit(Proposal::new(Sponsor::Requester(self.node.requester_of(client)), command), drop);
     }
 
     /// Refuses the connections whose claims are in flight, because this node is cut off.

@@ -15,8 +15,8 @@ use state::{Command, Incarnation, RebalanceCommand, ShedOrder};
 use util::env;
 
 use crate::index::IndexLock;
+use crate::log::{ChangeFailed, Proposal};
 use crate::node::LocalNode;
-use crate::node::log::ChangeFailed;
 use crate::subscribe::sources::is_of_queue;
 
 const REASON: &str = "the cluster is rebalancing connections; reconnect";
@@ -80,7 +80,7 @@ impl Rebalancer {
     /// # Errors
     /// See [`ChangeFailed`].
     pub async fn propose(&self, command: RebalanceCommand) -> Result<(), ChangeFailed> {
-        self.node.log.change(Command::Rebalance(command)).await
+        self.node.log.change(Command::Rebalance(command)).await.map(drop)
     }
 
     /// How many connections of this node rebalancing has closed.
@@ -182,7 +182,7 @@ impl Rebalancer {
     ) {
         let report = |disconnected, is_done| {
             let report = RebalanceCommand::Report { id, round, disconnected, is_done };
-            self.node.log.propose_detached(Command::Rebalance(report));
+            self.node.log.submit(Proposal::of_node(Command::Rebalance(report)), drop);
         };
         let (mut left, mut unreported, mut credit) = (quota as usize, 0, Duration::ZERO);
         let (mut stepped_at, mut reported_at) = (env::now(), env::now());

@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use accounting::{Category, Owner, Reservation};
+use accounting::{Category, Owner, Requester, Reservation};
 use cluster::raft::Abandoned;
 use mqtt::Message;
 use parking_lot::Mutex;
 use session::held_bytes;
 use state::{
-    Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome, QueueSeq, Release,
-    WillFate,
+    CONSUMER_PREFIX, Claim, Claimant, Command, ConsumerId, DeliveryStep, Incarnation, Loaded, Outcome,
+    QueueSeq, Release, WillFate,
 };
 use tokio::sync::Notify;
 
 use crate::backlog::Backlogs;
+use crate::log::{Proposal, Sponsor};
 use crate::node::LocalNode;
 
 /// Messages at QoS 0 that wait for a consumer. Further ones are dropped, as are those beyond its share of memory.
@@ -122,7 +123,7 @@ impl Consumers {
             expiry_s: u32::MAX,
             ..Claim::new(client.clone(), Claimant::client(u16::MAX))
         };
-        let claimed = self.node.log.propose_and_wait(Command::Claim(claim)).await?;
+        let claimed = self.node.log.submit_and_wait(sponsor_of(&client), Command::Claim(claim)).await?;
         let Outcome::Claimed { incarnation, .. } = claimed.outcome else { return Err(Ended.into()) };
         let reservation = self.node.memory.reservation(Category::Outbound, &Owner::Client(client.clone()));
         let link = Arc::new(Link {
@@ -269,7 +270,7 @@ impl Consumer {
             }));
             if !page.expired.is_empty() {
                 node.drops.expired_in_queue(&self.client, page.expired.len());
-                self.consumers.node.log.propose_detached(self.progress(&page.expired));
+                self.consumers.node.log.submit(Proposal::of_node(self.progress(&page.expired)), drop);
             }
             if page.needs_load {
                 // Nothing is awaited with messages in hand: the caller may cancel this.
@@ -306,8 +307,13 @@ impl Consumer {
     /// [`Ended`]: the session has another owner, which may process them again.
     pub async fn done(&self, positions: &[QueueSeq]) -> Result<(), Ended> {
         for some in positions.chunks(STEPS_MAX) {
-            let applied =
-                self.consumers.node.log.propose_and_wait(self.progress(some)).await.map_err(|_| Ended)?;
+            let applied = self
+                .consumers
+                .node
+                .log
+                .submit_and_wait(Sponsor::Node, self.progress(some))
+                .await
+                .map_err(|_| Ended)?;
             if applied.outcome == Outcome::Stale {
                 return Err(Ended);
             }
@@ -323,16 +329,25 @@ impl Consumer {
     }
 }
 
+fn sponsor_of(client: &Arc<str>) -> Sponsor {
+    let owner = match client.strip_prefix(CONSUMER_PREFIX) {
+        Some(flow) => Owner::Flow(flow.into()),
+        None => Owner::Client(client.clone()),
+    };
+    Sponsor::Requester(Requester::client(owner, client.clone()))
+}
+
 impl Drop for Consumer {
     fn drop(&mut self) {
         let (client, incarnation) = (self.client.clone(), self.link.incarnation);
         self.consumers.remove(&client, incarnation);
         if !self.link.is_over.load(Ordering::Acquire) {
+            let sponsor = sponsor_of(&client);
             let release = Command::Release(Release {
                 sent: Some(self.next),
                 ..Release::new(client, incarnation, WillFate::Discard)
             });
-            self.consumers.node.log.propose_detached(release);
+            self.consumers.node.log.submit(Proposal::new(sponsor, release), drop);
         }
     }
 }

@@ -15,6 +15,7 @@ use super::suspension::Suspensions;
 use crate::access::Acl;
 use crate::access::delivery::LastStream;
 use crate::backlog::Backlogs;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 
 /// Queued deliveries that are read from the state at a time.
@@ -224,9 +225,9 @@ impl SessionQueues {
             .filter_map(|(seq, step)| (*step == DeliveryStep::Received).then_some(*seq))
             .collect();
         let (this, owner) = (self.clone(), client.clone());
-        self.node.log.propose(
-            Command::Progress { client, incarnation, steps },
-            Box::new(move |result| {
+        self.node.log.submit(
+            Proposal::of_node(Command::Progress { client, incarnation, steps }),
+            move |result| {
                 let Ok(applied) = result else { return };
                 let Some(conn) = this.node.clients.owner(&owner, incarnation) else { return };
                 if applied.outcome == Outcome::Stale {
@@ -234,7 +235,7 @@ impl SessionQueues {
                 }
                 conn.queued().pubrel(&received);
                 this.deliver_queued(&conn);
-            }),
+            },
         );
     }
 }

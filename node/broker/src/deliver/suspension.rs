@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use util::env;
 
 use crate::access::Acl;
+use crate::log::{Proposal, Sponsor};
 use crate::node::LocalNode;
 
 /// Clients that are reviewed before the task waits for its proposals.
@@ -55,7 +56,7 @@ impl Suspensions {
             let (this, client, filter) = (self.clone(), client.clone(), member.filter);
             let command =
                 Command::SuspendMember { client: client.clone(), incarnation, filter, suspend: true };
-            self.node.log.propose(command, Box::new(move |_| this.watch(client)));
+            self.node.log.submit(Proposal::of_node(command), move |_| this.watch(client));
         }
         is_denied
     }
@@ -93,7 +94,10 @@ impl Suspensions {
                 let mut commands = Vec::new();
                 watched.extend(clients.iter().filter(|client| self.review(client, &mut commands)).cloned());
                 // A command that fails has lost its connection, and the next one is watched again.
-                join_all(commands.into_iter().map(|command| self.node.log.propose_and_wait(command))).await;
+                join_all(
+                    commands.into_iter().map(|command| self.node.log.submit_and_wait(Sponsor::Node, command)),
+                )
+                .await;
                 tokio::task::yield_now().await;
             }
         }

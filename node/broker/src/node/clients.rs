@@ -4,7 +4,7 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use accounting::Owner;
+use accounting::{Owner, Requester};
 use auth::{Network, canonical};
 use session::Conn;
 use smallvec::SmallVec;
@@ -21,6 +21,11 @@ const SCAN_BUCKETS: usize = 32;
 pub(crate) fn owner_of(conn: &Conn) -> Owner {
     let user = conn.principal().map(|principal| &principal.name);
     conn.claim().map_or(Owner::Node, |(client, _)| Owner::of_client(user, client))
+}
+
+/// The connection's place in a fair queue.
+pub(crate) fn requester_of(conn: &Conn) -> Requester {
+    Requester { owner: owner_of(conn), client: conn.claim().map(|(client, _)| client.clone()) }
 }
 
 /// The node's accepted connections.

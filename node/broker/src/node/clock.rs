@@ -15,6 +15,7 @@ use state::{ClockReport, Command, DateReport, State};
 use util::env::{self, Instant};
 
 use super::LocalNode;
+use crate::log::{Proposal, Urgency};
 
 /// The cluster's clock advances in steps of this.
 pub const TICK_MS: u64 = 250;
@@ -118,9 +119,9 @@ impl LocalNode {
         is_known.then(|| self.clock.now_ms())
     }
 
-    /// The time of the ticks that an idle node has [withheld](super::idle_ticks) from `state`.
+    /// The time of the ticks that an idle node has withheld from `state`.
     pub(crate) fn withheld_ms(&self, state: &State) -> u64 {
-        self.log.idle_ticks.lag_ms(state.cluster().clock_ms())
+        self.log.idle_ticks().lag_ms(state.cluster().clock_ms())
     }
 
     /// The state's clock, including those.
@@ -145,7 +146,7 @@ impl LocalNode {
         let report = DateReport { wall_ms: env::wall_ms(), clock_ms: self.clock.now_ms() };
         let is_due = self.state().cluster().lacks_wall_clock(self.me, report.wall_ms, report.clock_ms);
         if is_due && self.may_acknowledge() {
-            self.log.propose_deferred(Command::Date(report));
+            self.log.submit(Proposal::of_node(Command::Date(report)).with(Urgency::Deferred), drop);
         }
     }
 
@@ -155,7 +156,11 @@ impl LocalNode {
         // Stored after the proposal, so that no other thread's publish gets ahead of it.
         if self.dated_ms.load(Ordering::Acquire) != wall_ms {
             self.reseed_ids();
-            self.log.propose_deferred(Command::Date(DateReport { wall_ms, clock_ms: self.clock.now_ms() }));
+            self.log.submit(
+                Proposal::of_node(Command::Date(DateReport { wall_ms, clock_ms: self.clock.now_ms() }))
+                    .with(Urgency::Deferred),
+                drop,
+            );
             self.dated_ms.store(wall_ms, Ordering::Release);
         }
     }
@@ -173,6 +178,6 @@ impl LocalNode {
         } else {
             Command::WallClock { wall_ms }
         };
-        self.log.propose_detached(report);
+        self.log.submit(Proposal::of_node(report), drop);
     }
 }

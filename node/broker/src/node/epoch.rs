@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use state::{Command, Epoch, NodeId};
 
 use super::LocalNode;
+use crate::log::{Proposal, Sponsor};
 
 impl LocalNode {
     pub fn epoch(&self) -> Epoch {
@@ -26,6 +27,7 @@ impl LocalNode {
         debug_assert!(epoch >= self.epoch(), "epochs never go back");
         self.stop_serving();
         self.epoch.store(epoch, Ordering::Release);
+        self.log.follow_epoch(epoch);
     }
 
     pub(crate) fn begin_epoch(&self) {
@@ -69,7 +71,7 @@ impl LocalNode {
     pub fn announce_room(&self, connections_max: u32) -> bool {
         let can_announce = self.is_alive() && self.has_serving_level();
         if can_announce {
-            self.log.propose_detached(Command::Room { connections_max });
+            self.log.submit(Proposal::of_node(Command::Room { connections_max }), drop);
         }
         can_announce
     }
@@ -77,6 +79,7 @@ impl LocalNode {
     /// Stops accepting clients.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
+        self.log.lift_backpressure();
     }
 
     /// Whether a planned stop has begun.
@@ -89,11 +92,11 @@ impl LocalNode {
         if !self.is_alive() {
             return;
         }
-        let _ = self.log.propose_with_signal(Command::Farewell).await;
+        let _ = self.log.submit_and_wait(Sponsor::Node, Command::Farewell).await;
     }
 
     /// Declares a node down, because the leader of `term` found that epoch without a lease.
     pub fn declare_down(&self, node: NodeId, epoch: Epoch, term: u64) {
-        self.log.propose_detached(Command::NodeDown { node, epoch, term });
+        self.log.submit(Proposal::of_node(Command::NodeDown { node, epoch, term }), drop);
     }
 }

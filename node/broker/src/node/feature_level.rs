@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use util::env;
 
 use super::LocalNode;
+use crate::log::Sponsor;
 
 /// How often the leader checks whether all members support a higher level.
 const RAISE_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +70,7 @@ impl LocalNode {
             let level = self.state().cluster().feature_level_to_raise(&members);
             if let Some(level) = level {
                 // Waiting keeps proposals from piling up while nothing can be committed. A failed one is retried.
-                let _ = self.log.propose_and_wait(Command::Raise { level }).await;
+                let _ = self.log.submit_and_wait(Sponsor::Node, Command::Raise { level }).await;
             }
         }
     }

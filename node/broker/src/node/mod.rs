@@ -4,12 +4,9 @@
 mod client_index;
 pub mod clients;
 pub mod clock;
-pub mod credential;
 mod epoch;
 mod feature_level;
 mod fence;
-mod idle_ticks;
-pub mod log;
 mod reseed;
 pub mod signal;
 pub mod tasks;
@@ -18,7 +15,7 @@ pub mod views;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use accounting::{MemoryAccount, Waits};
+use accounting::{MemoryAccount, Owner, Requester, Waits};
 use backlog::MessageStore;
 use cluster::peer::Dial;
 use cluster::peer::forward::Forwarder;
@@ -33,7 +30,8 @@ use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
 
 use self::clients::Clients;
 use self::clock::ClusterClock;
-use self::log::{ChangeFailed, Log};
+use crate::index::IndexLock;
+use crate::log::{ChangeFailed, Log};
 use crate::observe::drops::Drops;
 
 /// Starts a new epoch of this node: draws its number and proposes the NodeUp.
@@ -75,7 +73,7 @@ pub struct LocalNode {
     pub(crate) lease: Arc<Lease>,
     pub(crate) runtime: Handle,
     messages: Arc<MessageStore>,
-    state: ShardedRwLock<State>,
+    state: Arc<ShardedRwLock<State>>,
     views: views::Views,
     /// Counts changes of the nodes and of the settings.
     changes: watch::Sender<u64>,
@@ -101,14 +99,24 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    pub(crate) fn new(services: NodeServices) -> Arc<Self> {
+    pub(crate) fn new(services: NodeServices, index: &Arc<IndexLock>) -> Arc<Self> {
         let queue_memory = Arc::<QueueMemory>::default();
+        let state = Arc::new(ShardedRwLock::new(State::new(queue_memory.clone())));
+        let waits = Arc::default();
         Arc::new(Self {
-            log: Log::new(services.proposer, services.lease.clone()),
-            state: ShardedRwLock::new(State::new(queue_memory.clone())),
+            log: Log::new(
+                services.me,
+                services.proposer,
+                &services.lease,
+                &state,
+                index,
+                &waits,
+                &services.runtime,
+            ),
+            state,
             views: views::Views::default(),
             memory: services.memory,
-            waits: Arc::default(),
+            waits,
             queue_memory,
             messages: services.messages,
             drops: Drops::default(),
@@ -149,7 +157,7 @@ impl LocalNode {
     /// # Errors
     /// See [`ChangeFailed`].
     pub async fn change_settings(&self, change: Change) -> Result<(), ChangeFailed> {
-        self.log.change(Command::Settings(change)).await
+        self.log.change(Command::Settings(change)).await.map(drop)
     }
 
     /// Changes whenever nodes come, go or drain, and when settings change.
@@ -191,6 +199,12 @@ impl LocalNode {
             (stays, key_of_node(*node ^ key), *node)
         });
         chosen == Some(self.me)
+    }
+
+    /// The place in a fair queue of a client that may have no connection here. The state must not be locked.
+    pub(crate) fn requester_of(&self, client: &Arc<str>) -> Requester {
+        let user = self.state().sessions().user(client).map(Arc::<str>::from);
+        Requester::client(Owner::of_client(user.as_ref(), client), client.clone())
     }
 
     /// Whether the log or the message store falls behind, so that publishers should be slowed down.

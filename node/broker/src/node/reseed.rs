@@ -6,6 +6,7 @@ use state::Command;
 use util::env;
 
 use super::LocalNode;
+use crate::log::{Proposal, Urgency};
 
 /// A virtual machine that resumes from a snapshot of its memory starts no new epoch, but its wall clock steps.
 const CLOCK_STEP_MS: u64 = 2_000;
@@ -31,7 +32,10 @@ impl LocalNode {
         }
         // A snapshot of the memory includes the random generator.
         let seed = env::random_u64() ^ wall_ms.reverse_bits();
-        self.log.propose_deferred(Command::Reseed { seed, is_clock_step: is_seeded });
+        self.log.submit(
+            Proposal::of_node(Command::Reseed { seed, is_clock_step: is_seeded }).with(Urgency::Deferred),
+            drop,
+        );
         // Stored after the proposal, so that no other thread's publish gets ahead of it.
         last.booted_at_ms.store(booted_at_ms, Ordering::Release);
         last.epoch.store(epoch, Ordering::Release);

@@ -12,6 +12,7 @@ use session::{Cause, Conn, PublishOrder, Reason};
 use state::{Birth, BirthBatch, BirthOrigin, BirthPosition, Command, State};
 
 use super::{Order, Publisher};
+use crate::log::Proposal;
 
 /// What a publish is to the registry of births.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,7 +69,7 @@ impl Publisher {
         }
         let (this, conn) = (self.clone(), conn.clone());
         let done = move |result: Result<Applied, Abandoned>| {
-            // The connection has ended with its epoch, and the caller of `propose` may hold the lock.
+            // The connection has ended with its epoch, and the caller of `submit` may hold the lock.
             let Ok(applied) = result else { return };
             if let Some(order) = conn.publish_order().lock().as_mut() {
                 order.birth_ended(applied.at.index, bytes);
@@ -76,13 +77,13 @@ impl Publisher {
             }
             this.drain_held(&conn);
         };
-        self.node.log.propose(command, Box::new(done));
+        self.node.log.submit(Proposal::of_node(command), done);
     }
 
     /// For the API and for flows, whose publishes all follow it through the log.
     pub(super) fn record_operator_birth(&self, publication: &Publication<'_>) {
         if self.is_birth(publication) {
-            self.node.log.propose_detached(self.birth_command(publication, None));
+            self.node.log.submit(Proposal::of_node(self.birth_command(publication, None)), drop);
         }
     }
 

@@ -15,9 +15,9 @@ use crate::access::Acl;
 use crate::access::policy::Policy;
 use crate::events::{EventKind, Origin};
 use crate::index::IndexLock;
+use crate::log::{ChangeFailed, Proposal};
 use crate::node::LocalNode;
 use crate::node::clock::TICK_MS;
-use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
 
 /// Messages that one command publishes. The rules are asked for each of them before.
@@ -180,20 +180,16 @@ impl DelayedMessages {
             }
         }
         let command = Command::Delayed(DelayedChange::Deliver { rules, due, forbidden });
-        if fan_out < BATCH_FAN_OUT_MAX {
-            return Some(self.node.log.propose_with_signal(command));
-        }
-        // The nodes with the subscribers do most of the work. If the leader outran them, they would lose their leases.
         let (done, ended) = oneshot::channel();
         let node = self.node.clone();
-        self.node.log.propose(
-            command,
-            Box::new(move |result| {
-                if let Ok(applied) = result {
-                    node.log.when_applied_everywhere(applied.at.index, move |_| drop(done));
-                }
-            }),
-        );
+        self.node.log.submit(Proposal::of_node(command), move |result| {
+            // The nodes with the subscribers do most of the work. If the leader outran them, they would lose their leases.
+            if let Ok(applied) = result
+                && fan_out >= BATCH_FAN_OUT_MAX
+            {
+                node.log.when_applied_everywhere(applied.at.index, move |_| drop(done));
+            }
+        });
         Some(ended)
     }
 
@@ -254,6 +250,6 @@ impl DelayedMessages {
     /// # Errors
     /// There is none with this id, or see [`ChangeFailed`].
     pub async fn cancel(&self, id: DelayedId) -> Result<(), ChangeFailed> {
-        self.node.log.change(Command::Delayed(DelayedChange::Cancel { id })).await
+        self.node.log.change(Command::Delayed(DelayedChange::Cancel { id })).await.map(drop)
     }
 }

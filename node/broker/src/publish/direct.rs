@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cluster::peer::forward::{Done, Frame, PeerGone, SendError, ToGroup};
+use futures::future::BoxFuture;
 use mqtt::{Publication, QoS, ReasonCode};
 use session::{AckTicket, Conn, Path};
 use state::limits::weighted_fan_out;
@@ -14,7 +15,30 @@ use state::{DropReason, LogIndex, RefusalCause};
 use super::refusal::refuse;
 use super::{Order, Plan, Publisher, Request, Turn};
 use crate::deliver::broadcast::is_bulk;
-use crate::pacer::{Cost, Permit};
+use crate::pacing::{Cost, HEAVY_FAN_OUT, Lane, Link, Load, Permit};
+
+/// Forwards from 32 KiB are paced, and 4 MiB of them fill the window, which is half of the smallest queue for a peer.
+const FORWARD_BYTES_PER_DELIVERY: usize = 512;
+
+/// The forward streams as their pacer sees them. A permit returns once the other nodes have acknowledged its frames, so the
+/// window is all the backpressure that they need.
+pub(super) struct ForwardLink;
+
+impl Load for ForwardLink {
+    fn is_slow(&self) -> bool {
+        false
+    }
+
+    fn is_busy(&self, _: Lane) -> bool {
+        false
+    }
+}
+
+impl Link for ForwardLink {
+    fn confirmation(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
 
 /// A publish at QoS 1 or 2 that other nodes have not all taken yet, or that is a broadcast.
 struct PendingForward {
@@ -48,21 +72,28 @@ impl Publisher {
 
     /// An event loop takes local deliveries off the publisher's turns. Nothing else would limit those on other nodes, or
     /// those of a held publish, which any thread may send.
+    ///
+    /// `None`: it needs no permit, so that event loops share no memory for most publishes.
     #[inline]
-    pub(super) fn direct_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Cost {
+    pub(super) fn direct_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Option<Cost> {
         let bytes = publication.size_bytes();
         let subscribers = || self.dispatcher.fan_out(publication.topic) + plan.online.sessions.len();
         if is_bulk(bytes, subscribers) {
             // It must wait here, where it is charged to its owner, and not among the broadcasts.
-            return Cost::of_fan_out(weighted_fan_out(subscribers(), bytes));
+            return Some(Cost { fan_out: weighted_fan_out(subscribers(), bytes), bytes: 0 });
         }
         let is_local = || plan.nodes.is_empty() && plan.shared.iter().all(|(_, node)| *node == self.node.me);
         let clean = match turn {
-            Turn::Fresh if is_local() => return Cost::default(),
+            Turn::Fresh if is_local() => return None,
             Turn::Fresh => self.dispatcher.remote_fan_out(publication.topic),
             _ => self.dispatcher.fan_out(publication.topic),
         };
-        Cost::of_deliveries(plan.fan_out + clean, bytes).with_forwards(if is_local() { 0 } else { bytes })
+        let deliveries = Cost::of_wide_fan_out(plan.fan_out + clean, bytes);
+        let forwards = bytes / FORWARD_BYTES_PER_DELIVERY;
+        if forwards < HEAVY_FAN_OUT || is_local() {
+            return deliveries;
+        }
+        Some(Cost { fan_out: forwards + deliveries.unwrap_or_default().fan_out, bytes: 0 })
     }
 
     /// Delivers a publish to its subscribers here, and sends it to the nodes with others. Returns the

@@ -10,16 +10,18 @@ use state::{Command, Incarnation, Outcome, Publish, has_message_id};
 use super::admit::{Admitted, Candidate};
 use super::{Order, Plan, Publisher, Request, Turn};
 use crate::lease::NO_QUORUM;
-use crate::pacer::{Cost, Permit};
+use crate::log::{Proposal, Sponsor, Urgency};
+use crate::pacing::{Cost, Permit};
 
 impl Publisher {
+    /// `None`: the turn of its ended connection has paid for it.
     #[inline]
-    pub(super) fn logged_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Cost {
+    pub(super) fn logged_cost(&self, publication: &Publication<'_>, plan: &Plan, turn: Turn) -> Option<Cost> {
         let fan_out = plan.fan_out + self.dispatcher.fan_out(publication.topic);
         if turn == Turn::Last {
-            return Cost::of_deliveries(fan_out, publication.size_bytes());
+            return Cost::of_wide_fan_out(fan_out, publication.size_bytes());
         }
-        self.pacer.cost_of_publish(fan_out, publication.size_bytes())
+        Some(Cost::of_message(fan_out, publication.size_bytes()))
     }
 
     pub(crate) fn send_logged(
@@ -63,11 +65,10 @@ impl Publisher {
                 (message, Command::Publish(publish))
             });
         let (this, publisher) = (self.clone(), conn.clone());
-        let done = Box::new(move |result: Result<Applied, Abandoned>| {
+        let done = move |result: Result<Applied, Abandoned>| {
             drop(reserved);
-            drop(permit);
             // If it was abandoned, this epoch has ended, and the connection with it. Return before locking: the
-            // caller of `propose` may hold that lock.
+            // caller of `submit` may hold that lock.
             let Ok(applied) = result else { return };
             if let Some(order) = publisher.publish_order().lock().as_mut() {
                 order.log_ended(applied.at.index, bytes);
@@ -75,19 +76,18 @@ impl Publisher {
             }
             this.applied(&publisher, &applied, ticket, &message);
             this.drain_held(&publisher);
-        });
-        match durability {
-            Durability::Quorum => self.node.log.propose(command, done),
-            // `done` acknowledges a second time, which has no effect.
+        };
+        // In the weaker modes `done` acknowledges a second time, which has no effect.
+        let urgency = match durability {
+            Durability::Quorum | Durability::Memory => Urgency::Now,
             Durability::Leader => {
                 let (this, conn) = (self.clone(), conn.clone());
-                let persisted = move || this.acknowledge(&conn, ticket, ReasonCode::Success);
-                self.node.log.propose_persisted(command, Box::new(persisted), done);
+                Urgency::Persisted(Box::new(move || this.acknowledge(&conn, ticket, ReasonCode::Success)))
             }
-            Durability::Memory => {
-                self.node.log.propose(command, done);
-                self.acknowledge(conn, ticket, ReasonCode::Success);
-            }
+        };
+        self.node.log.submit(Proposal::new(Sponsor::Paid(permit), command).with(urgency), done);
+        if durability == Durability::Memory {
+            self.acknowledge(conn, ticket, ReasonCode::Success);
         }
     }
 
@@ -154,9 +154,9 @@ impl Publisher {
             return conn.close(Cause::Server, Reason::new(ReasonCode::ServerShuttingDown, NO_QUORUM));
         }
         let (client, conn) = (client.clone(), conn.clone());
-        self.node.log.propose(
-            Command::Forget { client, incarnation, packet_id },
-            Box::new(move |result| match result.map(|applied| applied.outcome) {
+        self.node.log.submit(
+            Proposal::of_node(Command::Forget { client, incarnation, packet_id }),
+            move |result| match result.map(|applied| applied.outcome) {
                 // A resumed session may repeat a PUBREL whose PUBCOMP was lost. The cluster forgets a packet
                 // id only with its PUBREL, so that message is complete.
                 Ok(Outcome::Forgotten { known }) if known || conn.is_resumed() => {
@@ -167,7 +167,7 @@ impl Publisher {
                 }
                 Ok(_) => conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
                 Err(_) => {}
-            }),
+            },
         );
     }
 

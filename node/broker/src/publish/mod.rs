@@ -17,12 +17,14 @@ mod logged;
 pub mod operator;
 pub(crate) mod refusal;
 pub mod stamps;
+pub(crate) mod turn;
 pub(crate) mod will;
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
+use accounting::Resource;
 use auth::Denied;
 use mqtt::{Publication, QoS, ReasonCode, Version, tenant, topic};
 use parking_lot::Mutex;
@@ -34,14 +36,16 @@ use util::env::Instant;
 
 use self::births::SparkplugRole;
 use self::delayed::{DelayedMessages, NotDelayed};
+use self::direct::ForwardLink;
 use self::refusal::{refuse, refuse_with_successors};
+use self::turn::Turn;
 use crate::access::Acl;
 use crate::admission::StateAdmission;
 use crate::deliver::Dispatcher;
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
 use crate::observe::Observers;
-use crate::pacer::{PUBLISHES_PER_TURN, Pacer, Permit};
+use crate::pacing::{Pacer, Permit};
 use crate::quotas::QuotaEnforcer;
 use crate::shared::SharedSubscriptions;
 use crate::topics::final_topic;
@@ -119,20 +123,6 @@ impl Plan {
     }
 }
 
-/// Where a connection stands with the [`Pacer`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    /// Its event loop has just read the publish.
-    Fresh,
-    Awaited,
-    /// Its next publish gets a permit ahead of other connections, if it is the first of the turn or cheap.
-    Granted {
-        sent: u8,
-    },
-    /// It has ended, and has a permit for the size of all its publishes.
-    Last,
-}
-
 /// Whether a publish may go now.
 #[derive(PartialEq, Eq)]
 enum Admission {
@@ -154,8 +144,6 @@ pub struct Publisher {
     delayed: Arc<DelayedMessages>,
     admission: Arc<StateAdmission>,
     quotas: Arc<QuotaEnforcer>,
-    pacer: Arc<Pacer>,
-    pub(crate) cheap_pacer: Arc<Pacer>,
     pub(crate) direct_pacer: Arc<Pacer>,
     /// The last applied entry that may have published a will.
     last_will_index: AtomicU64,
@@ -177,8 +165,6 @@ impl Publisher {
         dispatcher: &Arc<Dispatcher>,
         shared: &Arc<SharedSubscriptions>,
         delayed: &Arc<DelayedMessages>,
-        pacer: &Arc<Pacer>,
-        direct_pacer: Arc<Pacer>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -190,9 +176,7 @@ impl Publisher {
             delayed: delayed.clone(),
             admission: admission.clone(),
             quotas: quotas.clone(),
-            pacer: pacer.clone(),
-            cheap_pacer: pacer.sibling(),
-            direct_pacer,
+            direct_pacer: Pacer::new(Arc::new(ForwardLink), Resource::Forward, &node.waits, &node.runtime),
             last_will_index: AtomicU64::default(),
             deferred_acks: Mutex::default(),
             held_wills: Mutex::default(),
@@ -306,7 +290,7 @@ impl Publisher {
         let is_free = order.as_deref().is_none_or(|order| order.admits(plan.path));
         let made = if is_free
             && admission == Admission::Admitted
-            && let Some(permit) = self.permit(&request, &mut order, &plan, Turn::Fresh)
+            && let Some(permit) = self.permit(&request, &mut order, &plan, &mut Turn::Fresh)
         {
             self.send(&request, &mut order, &plan, permit)
         } else {
@@ -426,39 +410,11 @@ impl Publisher {
         self.resume_held(conn, Turn::Awaited);
     }
 
-    /// `None`: the caller must hold the publish, and is resumed in its turn.
-    #[inline]
-    fn permit(
-        self: &Arc<Self>,
-        request: &Request<'_>,
-        order: &mut Order,
-        plan: &Plan,
-        turn: Turn,
-    ) -> Option<Permit> {
-        // A node that is cut off gets no permits back, and its clients must not wait for them.
-        if order.as_deref().is_some_and(PublishOrder::is_given_up) {
-            return Some(Permit::EXEMPT);
-        }
-        let (pacer, cost) = match plan.path {
-            Path::Log => (&self.pacer, self.logged_cost(request.publication, plan, turn)),
-            Path::Direct => (&self.direct_pacer, self.direct_cost(request.publication, plan, turn)),
-        };
-        if cost.is_exempt() {
-            return Some(Permit::EXEMPT);
-        }
-        let (this, conn) = (self.clone(), request.conn.clone());
-        let resume = move || this.resume_held(&conn, Turn::Granted { sent: 0 });
-        let has_turn = matches!(turn, Turn::Granted { sent } if sent == 0 || cost.is_cheap());
-        let pacer = if cost.is_cheap() { &self.cheap_pacer } else { pacer };
-        let permit = pacer.permit(request.conn, cost, has_turn, resume);
-        if permit.is_none() {
-            order.get_or_insert_default().await_turn();
-        }
-        permit
-    }
-
     fn resume_held(self: &Arc<Self>, conn: &Arc<Conn>, turn: Turn) {
         let mut order = conn.publish_order().lock();
+        if let (Turn::Granted { .. }, Some(order)) = (turn, order.as_deref_mut()) {
+            order.begin_turn();
+        }
         self.send_held(conn, &mut order, turn);
         let will = self.take_due_will(conn, &mut order);
         if let Some(order) = order.as_deref_mut() {
@@ -496,15 +452,8 @@ impl Publisher {
             if admission == Admission::Admitted {
                 self.fence(conn, order, plan.path);
                 if order.as_deref().is_none_or(|order| order.admits_held(plan.path))
-                    && let Some(permit) = self.permit(&request, order, &plan, turn)
+                    && let Some(permit) = self.permit(&request, order, &plan, &mut turn)
                 {
-                    if let Turn::Granted { sent } = turn {
-                        turn = if sent + 1 < PUBLISHES_PER_TURN {
-                            Turn::Granted { sent: sent + 1 }
-                        } else {
-                            Turn::Awaited
-                        };
-                    }
                     self.send(&request, order, &plan, permit);
                     continue;
                 }

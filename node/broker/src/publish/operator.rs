@@ -14,10 +14,13 @@ use tokio::sync::oneshot;
 use super::Publisher;
 use super::admit::{Admitted, Candidate};
 use super::refusal::reason_code;
-use crate::node::credential::current_credential;
-use crate::node::log::ChangeFailed;
-use crate::pacer::Permit;
+use crate::log::credential::current_credential;
+use crate::log::{ChangeFailed, Proposal, Sponsor};
+use crate::pacing::{Cost, Permit, Ticket};
 use crate::topics::final_topic;
+
+/// The messages of one API key or flow that may wait for their turn. Those of clients are charged to their connections.
+const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The result of an operator's publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,11 +94,11 @@ impl Publisher {
             // Read now, because another task may end the wait.
             let credential = current_credential();
             let (this, owner) = (self.clone(), owner_of(&message, credential.as_ref()));
-            let cost = self.pacer.cost_of_publish(fan_out, message.size_bytes());
-            if self.pacer.is_overrun_by(&owner) {
+            let cost = Cost::of_message(fan_out, message.size_bytes());
+            if self.node.log.pacer.queued_bytes(&owner) >= WAITING_BYTES_MAX {
                 answer(Ok(Published::refused(reason_code(RefusalCause::LogFull))));
             } else {
-                self.pacer.pace(owner, cost, move |permit| {
+                self.node.log.pacer.pace(Ticket::ordered(owner, cost), move |permit| {
                     this.propose_as_operator(message, credential, permit, answer)
                 });
             }
@@ -127,11 +130,10 @@ impl Publisher {
             (message, Command::Publish(publish))
         });
         let this = self.clone();
-        self.node.log.propose(
-            self.node.log.authorized(command, credential),
-            Box::new(move |result| {
+        self.node.log.submit(
+            Proposal::new(Sponsor::Paid(permit), command).authorized_by(credential),
+            move |result| {
                 drop(reserved);
-                drop(permit);
                 let applied = match result {
                     Ok(applied) => applied,
                     Err(abandoned) => return answer(Err(abandoned)),
@@ -143,7 +145,7 @@ impl Publisher {
                 this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
                     answer(if epoch_is_current { Ok(published) } else { Err(Abandoned) });
                 });
-            }),
+            },
         );
     }
 
@@ -181,6 +183,6 @@ impl Publisher {
             retain: true,
             expires_at_ms: 0,
         });
-        self.node.log.change(Command::Publish(Publish::new(message))).await
+        self.node.log.change(Command::Publish(Publish::new(message))).await.map(drop)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use state::{Command, State};
 use util::env;
 
+use crate::log::Sponsor;
 use crate::node::LocalNode;
 
 /// The node that is chosen for this name measures.
@@ -53,7 +54,7 @@ pub(super) async fn run(node: Arc<LocalNode>) {
         // A report may be stale or truncated, so only a round without one ends the measuring.
         measured = report.is_none().then_some(fingerprint);
         if let Some(report) = report {
-            let _ = node.log.propose_and_wait(Command::Usage(report)).await;
+            let _ = node.log.submit_and_wait(Sponsor::Node, Command::Usage(report)).await;
         }
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use util::env;
 
 use super::QuotaEnforcer;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -183,7 +184,8 @@ impl QuotaEnforcer {
         let is_known =
             node.state().publish_rates_of(node.me) == Some(&rates).filter(|rates| !rates.is_empty());
         if !is_known && node.may_acknowledge() {
-            node.log.propose_detached(Command::Usage(UsageReport::PublishRates(Arc::new(rates))));
+            node.log
+                .submit(Proposal::of_node(Command::Usage(UsageReport::PublishRates(Arc::new(rates)))), drop);
         }
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use session::Conn;
 use state::{Command, QuotaKey, QuotaRefusal, Resource, State, UsageReport};
 
+use crate::log::Proposal;
 use crate::node::LocalNode;
 
 type Waiter = Box<dyn FnOnce() + Send>;
@@ -145,7 +146,7 @@ impl CleanCounts {
             }
             result => this.settle(conn, result.is_ok().then_some(count)),
         };
-        self.node.log.propose(Command::Usage(report), Box::new(done));
+        self.node.log.submit(Proposal::of_node(Command::Usage(report)), done);
     }
 
     /// `applied`: the count that the cluster knows now. `None`: the epoch has ended, and the connection with it.

@@ -18,6 +18,7 @@ use state::{Command, NodeId};
 use super::parked::ParkedMembers;
 use super::pending::{Pending, PendingQueues};
 use super::{Offer, SharedSubscriptions, WhenBusy};
+use crate::log::Proposal;
 use crate::node::signal::{self, Signal};
 
 /// Signals share the lane of transfers, so that an advertisement does not overtake the messages before it.
@@ -54,14 +55,11 @@ impl SharedSubscriptions {
             let command =
                 Command::Redeliver { filter: filter.into(), message: publication.to_message(), moves };
             let (this, filter) = (self.clone(), Arc::from(filter));
-            self.node.log.propose(
-                command,
-                Box::new(move |result| {
-                    if result.is_ok() {
-                        this.pull(&filter, None);
-                    }
-                }),
-            );
+            self.node.log.submit(Proposal::of_node(command), move |result| {
+                if result.is_ok() {
+                    this.pull(&filter, None);
+                }
+            });
             return Some(Offer::Accepted);
         }
         let (member, members) = {

@@ -12,6 +12,7 @@ use state::{Command, ConsumerId};
 use super::SharedSubscriptions;
 use crate::backlog::Backlogs;
 use crate::index::subscribers::Subscriber;
+use crate::log::Proposal;
 
 /// Shared subscriptions with waiting messages that are checked at a time.
 const DRAWN_AT_ONCE: usize = 256;
@@ -61,14 +62,14 @@ impl SharedSubscriptions {
             return;
         }
         let (this, filter) = (self.clone(), filter.clone());
-        self.node.log.propose(
-            Command::Draw { filter: (&*filter).into(), max },
-            Box::new(move |result| {
+        self.node.log.submit(
+            Proposal::of_node(Command::Draw { filter: (&*filter).into(), max }),
+            move |result| {
                 this.draws.drawing.lock().remove(&filter);
                 if result.is_ok() {
                     this.pull(&filter, None);
                 }
-            }),
+            },
         );
     }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use state::{Effect, LogIndex, NodeId};
 
 use super::SharedSubscriptions;
-use crate::node::log::Log;
+use crate::log::{Log, Proposal};
 
 /// Called with whether this epoch of the node goes on.
 type OnConfirmed = Box<dyn FnOnce(bool) + Send>;
@@ -120,7 +120,7 @@ impl SharedSubscriptions {
         let this = self.clone();
         self.node
             .log
-            .propose(Log::no_op(), Box::new(move |result| this.handovers.end(index, result.is_ok())));
+            .submit(Proposal::of_node(Log::no_op()), move |result| this.handovers.end(index, result.is_ok()));
     }
 
     /// Calls `done(true)` when a logged message that was applied here may be acknowledged, or `done(false)`

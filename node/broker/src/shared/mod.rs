@@ -27,6 +27,7 @@ use self::handover::Handovers;
 use crate::deliver::Dispatcher;
 use crate::deliver::fanout::Fanout;
 use crate::index::IndexLock;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 
 /// The result of offering a message to the members on this node.
@@ -189,7 +190,10 @@ impl SharedSubscriptions {
         };
         if durable && publication.qos > QoS::AtMostOnce {
             let message = publication.to_message();
-            self.node.log.propose_detached(Command::Redeliver { filter: filter.into(), message, moves });
+            self.node.log.submit(
+                Proposal::of_node(Command::Redeliver { filter: filter.into(), message, moves }),
+                drop,
+            );
             return true;
         }
         // Ask the other nodes in a ring, each once. One that cannot be reached gets the message only if none

@@ -16,7 +16,7 @@ use util::env;
 use super::Streams;
 use super::scan::{Page, Scanner};
 use crate::SinkError;
-use crate::node::log::Log;
+use crate::log::{Log, Sponsor};
 
 /// What is read at a time.
 const PAGE: Size = Size { messages: TOMBSTONES_PER_COMMAND as u64, bytes: 2 << 20 };
@@ -133,7 +133,9 @@ impl Streams {
 
     /// Proposes a command, and waits until this node has applied it.
     async fn commit(&self, command: Command) -> Result<Outcome, Abandoned> {
-        let applied = tokio::time::timeout(COMMIT_TIMEOUT, self.node.log.propose_and_wait(command)).await;
+        let applied =
+            tokio::time::timeout(COMMIT_TIMEOUT, self.node.log.submit_and_wait(Sponsor::Operator, command))
+                .await;
         applied.unwrap_or(Err(Abandoned)).map(|applied| applied.outcome)
     }
 

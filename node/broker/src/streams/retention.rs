@@ -8,6 +8,7 @@ use state::{Address, Command, FeedId, Record, Size, Stream, StreamCommand, bisec
 use util::env;
 
 use super::Streams;
+use crate::log::Proposal;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -88,7 +89,7 @@ impl Streams {
         }
         if to.messages > head.messages {
             let trim = StreamCommand::Trim { name: name.clone(), feed, to };
-            self.node.log.propose_detached(Command::Stream(trim));
+            self.node.log.submit(Proposal::of_node(Command::Stream(trim)), drop);
         }
     }
 }

@@ -13,6 +13,7 @@ use super::initial_presence::InitialPresence;
 use crate::index::filters::Filters;
 use crate::index::subscribers::Subscriber;
 use crate::index::{RouteChange, RouteWait};
+use crate::log::Proposal;
 
 /// Subscriptions that are made while the index is locked.
 const FILTERS_PER_LOCK: usize = 32;
@@ -53,9 +54,10 @@ impl Subscriptions {
                 match change {
                     RouteChange::Add(generation) => routes.push((item.filter.into(), generation)),
                     RouteChange::Members(members) => {
-                        self.node
-                            .log
-                            .propose_detached(Command::SharedMembers { filter: item.filter.into(), members });
+                        self.node.log.submit(
+                            Proposal::of_node(Command::SharedMembers { filter: item.filter.into(), members }),
+                            drop,
+                        );
                     }
                     RouteChange::None | RouteChange::Remove => {}
                 }
@@ -97,7 +99,7 @@ impl Subscriptions {
     fn announce(self: &Arc<Self>, routes: Vec<(Box<str>, u64)>) {
         let Some(((last, _), others)) = routes.split_last() else { return };
         let add = |filter: &str| Command::RouteAdd { filter: filter.into() };
-        others.iter().for_each(|(filter, _)| self.node.log.propose_detached(add(filter)));
+        others.iter().for_each(|(filter, _)| self.node.log.submit(Proposal::of_node(add(filter)), drop));
         let (last, this) = (add(last), self.clone());
         // A node's commands are applied in their order, so this is called when all are.
         let applied = move |result: Result<Applied, _>| {
@@ -113,7 +115,7 @@ impl Subscriptions {
                 }
             });
         };
-        self.node.log.propose(last, Box::new(applied));
+        self.node.log.submit(Proposal::of_node(last), applied);
     }
 
     /// The subscriptions of a clean session after this filter, sorted by filter.

@@ -11,7 +11,7 @@ use state::Replay;
 
 use super::Subscriptions;
 use crate::index::{IndexLock, RouteWait};
-use crate::node::log::Log;
+use crate::log::{Log, Proposal};
 
 /// The filters of one request that still have to get their first message.
 #[derive(Default)]
@@ -30,17 +30,14 @@ impl InitialPresence {
         }
         wait.hold();
         let (owner, conn, wait) = (subscriptions.clone(), conn.clone(), wait.clone());
-        subscriptions.node.log.propose(
-            Log::no_op(),
-            Box::new(move |result| {
-                // Otherwise the epoch has ended, and the connection with it.
-                if result.is_ok() {
-                    self.start_replays(&owner.index, &conn);
-                    retained::resume(&owner.node, &conn);
-                    wait.release();
-                }
-            }),
-        );
+        subscriptions.node.log.submit(Proposal::of_node(Log::no_op()), move |result| {
+            // Otherwise the epoch has ended, and the connection with it.
+            if result.is_ok() {
+                self.start_replays(&owner.index, &conn);
+                retained::resume(&owner.node, &conn);
+                wait.release();
+            }
+        });
     }
 
     fn start_replays(self, index: &IndexLock, conn: &Arc<Conn>) {

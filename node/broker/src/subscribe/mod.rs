@@ -28,7 +28,7 @@ use session::{Cause, Conn, FILTERS_AT_ONCE, SubscribeItem};
 use state::{Added, Command, LogIndex, Outcome, Start, StoredOptions, Subscription, is_of_stream};
 use util::env;
 
-use self::pacing::{FilterPacing, OwnedItems};
+use self::pacing::{OwnedItems, PendingChange};
 use self::quota::CleanQuota;
 use self::sources::Sources;
 use self::sys::SysSubscribers;
@@ -37,9 +37,10 @@ use crate::admission::{Reserved, StateAdmission};
 use crate::deliver::queue::SessionQueues;
 use crate::index::IndexLock;
 use crate::lease::{LeaseCheck, LeaseGate};
+use crate::log::{Proposal, Sponsor};
 use crate::node::LocalNode;
+use crate::node::clients::requester_of;
 use crate::observe::Observers;
-use crate::pacer::Pacer;
 use crate::quotas::QuotaEnforcer;
 use crate::topics::shared_form;
 
@@ -53,7 +54,6 @@ pub struct Subscriptions {
     observers: Arc<Observers>,
     index: Arc<IndexLock>,
     queues: Arc<SessionQueues>,
-    pacing: FilterPacing,
     quota: CleanQuota,
     /// The subscribers of `$SYS` on this node.
     pub sys: SysSubscribers,
@@ -91,7 +91,6 @@ impl Subscriptions {
         observers: &Arc<Observers>,
         index: &Arc<IndexLock>,
         queues: &Arc<SessionQueues>,
-        pacer: &Arc<Pacer>,
         sources: Sources,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -103,7 +102,6 @@ impl Subscriptions {
             observers: observers.clone(),
             index: index.clone(),
             queues: queues.clone(),
-            pacing: FilterPacing { node: node.clone(), pacer: pacer.clone() },
             quota: CleanQuota::default(),
             sys: SysSubscribers::new(acl),
             sources,
@@ -117,12 +115,13 @@ impl Subscriptions {
         subscription_id: u32,
         items: &[SubscribeItem<'_>],
     ) {
-        let Some(cost) = self.pacing.cost(items.iter().map(|item| item.filter)) else {
-            return self.subscribe_with_lease(conn, packet_id, subscription_id, items);
-        };
+        let change = PendingChange::of_client(&self.node, conn, items.iter().map(|item| item.filter));
+        if let Some(turn) = change.try_turn() {
+            return turn.run(|| self.subscribe_with_lease(conn, packet_id, subscription_id, items));
+        }
         let this = self.clone();
         let owned = OwnedItems::new(items);
-        self.pacing.pace_request(conn, cost, owned.bytes(), move |conn| {
+        change.run_request(conn, owned.bytes(), move |conn| {
             this.subscribe_with_lease(conn, packet_id, subscription_id, &owned.items());
         });
     }
@@ -282,7 +281,11 @@ impl Subscriptions {
             let again = this.clone();
             this.node.spawn(move || {
                 if !rest.is_empty() {
-                    return again.subscribe_in_batches(&owned_conn, rest, start, answer, added);
+                    let node = again.node.clone();
+                    let change =
+                        PendingChange::of_client(&node, &owned_conn, rest.iter().map(|s| &*s.filter));
+                    return change
+                        .run(move || again.subscribe_in_batches(&owned_conn, rest, start, answer, added));
                 }
                 // A change of quotas may have reported the count between two batches.
                 again.recount(&owned_conn);
@@ -321,9 +324,9 @@ impl Subscriptions {
         }
         let command =
             Command::Subscribe { client, incarnation, subscriptions, start: start.unwrap_or_default() };
-        self.node.log.propose(
-            command,
-            Box::new(move |result| {
+        self.node.log.submit(
+            Proposal::new(Sponsor::Requester(requester_of(&conn)), command),
+            move |result| {
                 let Ok(applied) = result else { return };
                 let Outcome::Subscribed { added } = applied.outcome else {
                     return conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver);
@@ -342,7 +345,7 @@ impl Subscriptions {
                 }
                 this.queues.deliver_queued(&conn);
                 done(applied.at.index, added);
-            }),
+            },
         );
     }
 }

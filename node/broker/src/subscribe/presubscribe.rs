@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
 use state::{Command, Maker, Outcome, Start, StoredOptions, Subscription, Unchanged};
 
+use super::pacing::PendingChange;
 use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
 use crate::access::log_in::LogInPolicy;
 use crate::admission::Reserved;
+use crate::log::ChangeFailed;
 use crate::node::LocalNode;
-use crate::node::log::ChangeFailed;
 use crate::observe::Observers;
 
 /// Clients that get their subscriptions in one task.
@@ -40,6 +41,8 @@ pub struct Presubscriptions {
     templates: ArcSwap<Vec<SubscriptionTemplate>>,
     /// Clients that have just connected and wait for their subscriptions.
     pending: Mutex<Vec<Arc<Conn>>>,
+    /// The IDs of the connections that wait for a turn to get the subscriptions of their groups. One turn covers all changes.
+    joining: Mutex<HashSet<u64>>,
 }
 
 impl Presubscriptions {
@@ -58,6 +61,7 @@ impl Presubscriptions {
             subscriptions: subscriptions.clone(),
             templates: ArcSwap::default(),
             pending: Mutex::default(),
+            joining: Mutex::default(),
         })
     }
 
@@ -133,7 +137,19 @@ impl Presubscriptions {
     /// Gives a client that has just connected the subscriptions that it should have, and takes away what the server
     /// made earlier and no source names any more. If nothing differs, nothing goes through the log.
     pub(crate) fn presubscribe(self: &Arc<Self>, conn: &Arc<Conn>, done: Done) {
-        let wanted = self.permitted_of(conn, self.configured(conn));
+        let wanted = self.configured(conn);
+        let change = PendingChange::of_client(&self.node, conn, wanted.iter().map(|s| &*s.filter));
+        if let Some(turn) = change.try_turn() {
+            return turn.run(|| self.presubscribe_to(conn, wanted, done));
+        }
+        let this = self.clone();
+        let conn = conn.clone();
+        // Its groups may change while it waits.
+        change.run(move || this.presubscribe_to(&conn, this.configured(&conn), done));
+    }
+
+    fn presubscribe_to(&self, conn: &Arc<Conn>, wanted: Vec<Subscription>, done: Done) {
+        let wanted = self.permitted_of(conn, wanted);
         if !conn.is_persistent() {
             return self.subscriptions.change(conn, wanted, Vec::new(), done);
         }
@@ -153,8 +169,11 @@ impl Presubscriptions {
         let this = self.clone();
         // `apply` must not wait for it.
         self.node.spawn(move || {
-            let add = this.permitted_of(&conn, add);
-            this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
+            let node = this.node.clone();
+            PendingChange::of_client(&node, &conn, add.iter().map(|s| &*s.filter)).run(move || {
+                let add = this.permitted_of(&conn, add);
+                this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
+            });
         });
     }
 
@@ -167,17 +186,36 @@ impl Presubscriptions {
                 let remove = this.filters_to_remove(&conn, Vec::new());
                 return this.subscriptions.change(&conn, Vec::new(), remove, Box::new(|| {}));
             }
-            let mut add = this.permitted_of(&conn, this.group_subscriptions(&conn));
-            let present: Vec<Subscription> =
-                this.subscriptions.clean_subscriptions(conn.clone(), "").collect();
-            // A member of many groups has thousands of both.
-            let (wanted, subscribed) = (filters_of(&add), filters_of(&present));
-            let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
-            let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
-            let remove = this.filters_to_remove(&conn, left.map(|known| known.filter.clone()).collect());
-            add.retain(|wanted| !subscribed.contains(&*wanted.filter));
-            this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
+            let add = this.leave_groups(&conn);
+            let change = PendingChange::of_client(&this.node, &conn, add.iter().map(|s| &*s.filter));
+            if add.is_empty() {
+                return;
+            }
+            if let Some(turn) = change.try_turn() {
+                return turn.run(|| this.subscriptions.change(&conn, add, Vec::new(), Box::new(|| {})));
+            }
+            if this.joining.lock().insert(conn.id()) {
+                let this = this.clone();
+                change.run(move || {
+                    this.joining.lock().remove(&conn.id());
+                    this.subscriptions.change(&conn, this.leave_groups(&conn), Vec::new(), Box::new(|| {}));
+                });
+            }
         });
+    }
+
+    /// Removes what a clean session may no longer have, which must not wait for a turn. Returns what it lacks of its groups.
+    fn leave_groups(&self, conn: &Arc<Conn>) -> Vec<Subscription> {
+        let mut add = self.permitted_of(conn, self.group_subscriptions(conn));
+        let present: Vec<Subscription> = self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
+        // A member of many groups has thousands of both.
+        let (wanted, subscribed) = (filters_of(&add), filters_of(&present));
+        let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
+        let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
+        let remove = self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect());
+        add.retain(|wanted| !subscribed.contains(&*wanted.filter));
+        self.subscriptions.change(conn, Vec::new(), remove, Box::new(|| {}));
+        add
     }
 
     /// See [`ReadAccess::filters_to_remove`](crate::access::read::ReadAccess::filters_to_remove).
@@ -314,7 +352,7 @@ impl Presubscriptions {
             self.subscriptions.admission.operator_subscriptions(&client, &subscriptions, creates_session);
         let _reserved = reserved.map_err(|_| Unchanged::NoMemory)?;
         let command = Command::SubscribeClient { client, subscriptions, expiry_s };
-        Ok(match self.node.log.outcome_of(command).await? {
+        Ok(match self.node.log.change(command).await? {
             Outcome::Subscribed { added } => Some(added),
             _ => None,
         })
@@ -330,7 +368,7 @@ impl Presubscriptions {
         filters: Vec<Box<str>>,
     ) -> Result<Option<Vec<bool>>, ChangeFailed> {
         let command = Command::UnsubscribeClient { client: client.into(), filters };
-        Ok(match self.node.log.outcome_of(command).await? {
+        Ok(match self.node.log.change(command).await? {
             Outcome::Unsubscribed { existed } => Some(existed),
             _ => None,
         })
@@ -360,8 +398,11 @@ impl Subscriptions {
             let rest: Done = match add.is_empty() && remove.is_empty() {
                 true => done,
                 false => Box::new(move || {
-                    let again = this.clone();
-                    this.node.spawn(move || again.change(&owned_conn, add, remove, done));
+                    let node = this.node.clone();
+                    this.node.clone().spawn(move || {
+                        PendingChange::of_client(&node, &owned_conn, add.iter().map(|s| &*s.filter))
+                            .run(move || this.change(&owned_conn, add, remove, done));
+                    });
                 }),
             };
             self.attach_clean(conn, &items(&batch), 0, Start::default());

@@ -2,27 +2,30 @@
 
 use std::sync::Arc;
 
+use accounting::Requester;
 use mqtt::{ReasonCode, Version};
 use session::tap::event;
 use session::{Cause, Conn, FILTERS_AT_ONCE};
 use state::{Command, Outcome, QUEUE_PREFIX};
 use util::sharded::WriteGuard;
 
-use super::pacing::held_bytes;
+use super::pacing::{PendingChange, held_bytes};
 use super::{Subscriptions, take_batch};
 use crate::index::{RouteChange, SubscriberIndex, is_shared};
 use crate::lease::LeaseCheck;
-use crate::node::clients::owner_of;
+use crate::log::{Proposal, Sponsor, Urgency};
+use crate::node::clients::requester_of;
 use crate::topics::shared_form;
 
 impl Subscriptions {
     pub(crate) fn unsubscribe(self: &Arc<Self>, conn: &Arc<Conn>, packet_id: u16, filters: &[&str]) {
-        let Some(cost) = self.pacing.cost(filters.iter().copied()) else {
-            return self.unsubscribe_with_lease(conn, packet_id, filters);
-        };
+        let change = PendingChange::of_client(&self.node, conn, filters.iter().copied());
+        if let Some(turn) = change.try_turn() {
+            return turn.run(|| self.unsubscribe_with_lease(conn, packet_id, filters));
+        }
         let this = self.clone();
         let owned: Vec<Box<str>> = filters.iter().copied().map(Box::from).collect();
-        self.pacing.pace_request(conn, cost, held_bytes(filters.iter().copied()), move |conn| {
+        change.run_request(conn, held_bytes(filters.iter().copied()), move |conn| {
             this.unsubscribe_with_lease(conn, packet_id, &owned);
         });
     }
@@ -96,7 +99,9 @@ impl Subscriptions {
             return self.quotas.subscriptions.when_reported(conn, answer);
         }
         self.withdraw_and_then(index, gone, move || {
-            this.unsubscribe_in_batches(&owned_conn, packet_id, rest, codes);
+            let node = this.node.clone();
+            let change = PendingChange::of_client(&node, &owned_conn, rest.iter().map(|filter| &**filter));
+            change.run(move || this.unsubscribe_in_batches(&owned_conn, packet_id, rest, codes));
         });
     }
 
@@ -143,18 +148,23 @@ impl Subscriptions {
         if filters.is_empty() {
             return self.quota.release_all(conn.id());
         }
-        let conn_id = conn.id();
-        let Some(cost) = self.pacing.cost(filters.iter().map(|filter| &**filter)) else {
-            return self.remove_in_batches(conn_id, filters);
-        };
+        let requester = requester_of(conn);
+        if let Some(turn) = PendingChange::teardown(&self.node, &requester, &filters).try_turn() {
+            return turn.run(|| self.remove_in_batches(requester, conn.id(), filters));
+        }
         // Groups must stop choosing this member now.
         let shared = filters.extract_if(.., |filter| is_shared(filter)).collect();
-        self.remove_in_batches(conn_id, shared);
-        let this = self.clone();
-        self.pacing.pacer.pace_batch(owner_of(conn), cost, move || this.remove_in_batches(conn_id, filters));
+        self.remove_in_batches(requester.clone(), conn.id(), shared);
+        self.remove_in_turn(requester, conn.id(), filters);
     }
 
-    fn remove_in_batches(self: &Arc<Self>, conn_id: u64, mut rest: Vec<Arc<str>>) {
+    fn remove_in_turn(self: &Arc<Self>, requester: Requester, conn_id: u64, filters: Vec<Arc<str>>) {
+        let this = self.clone();
+        PendingChange::teardown(&self.node, &requester, &filters)
+            .run(move || this.remove_in_batches(requester, conn_id, filters));
+    }
+
+    fn remove_in_batches(self: &Arc<Self>, requester: Requester, conn_id: u64, mut rest: Vec<Arc<str>>) {
         let batch = take_batch(&mut rest);
         let mut index = self.index.write();
         let mut gone = Vec::new();
@@ -168,7 +178,7 @@ impl Subscriptions {
             return self.withdraw(index, gone);
         }
         let this = self.clone();
-        self.withdraw_and_then(index, gone, move || this.remove_in_batches(conn_id, rest));
+        self.withdraw_and_then(index, gone, move || this.remove_in_turn(requester, conn_id, rest));
     }
 
     /// Tells the cluster which filters have no subscribers here any more, and which shared ones have fewer
@@ -176,14 +186,13 @@ impl Subscriptions {
     /// order.
     fn withdraw(&self, index: WriteGuard<'_, SubscriberIndex>, commands: Vec<Command>) {
         for command in commands {
-            match &command {
+            let urgency = match &command {
                 // Until it is applied, this node gets messages for nobody.
-                Command::RouteRemove { filter } if !is_shared(filter) => {
-                    self.node.log.propose_deferred(command)
-                }
+                Command::RouteRemove { filter } if !is_shared(filter) => Urgency::Deferred,
                 // Others would choose a member that is not there.
-                _ => self.node.log.propose_detached(command),
-            }
+                _ => Urgency::Now,
+            };
+            self.node.log.submit(Proposal::of_node(command).with(urgency), drop);
         }
         drop(index);
     }
@@ -198,7 +207,7 @@ impl Subscriptions {
     ) {
         let Some(last) = commands.pop() else { return self.node.spawn(done) };
         for command in commands {
-            self.node.log.propose_detached(command);
+            self.node.log.submit(Proposal::of_node(command), drop);
         }
         let this = self.clone();
         let done = move |result: Result<_, _>| {
@@ -206,7 +215,7 @@ impl Subscriptions {
                 this.node.spawn(done);
             }
         };
-        self.node.log.propose(last, Box::new(done));
+        self.node.log.submit(Proposal::of_node(last), done);
         drop(index);
     }
 
@@ -221,9 +230,12 @@ impl Subscriptions {
         let (this, client, conn) = (self.clone(), client.clone(), conn.clone());
         let tapped = self.observers.tap_for(event::UNSUBSCRIBED).is_some();
         let tapped = if tapped { filters.clone() } else { Vec::new() };
-        self.node.log.propose(
-            Command::Unsubscribe { client, incarnation, filters },
-            Box::new(move |result| match result.map(|applied| applied.outcome) {
+        self.node.log.submit(
+            Proposal::new(
+                Sponsor::Requester(requester_of(&conn)),
+                Command::Unsubscribe { client, incarnation, filters },
+            ),
+            move |result| match result.map(|applied| applied.outcome) {
                 Ok(Outcome::Unsubscribed { existed }) => {
                     for (filter, _) in tapped.iter().zip(&existed).filter(|(_, existed)| **existed) {
                         this.observers.tap_unsubscribed(&conn, filter);
@@ -232,7 +244,7 @@ impl Subscriptions {
                 }
                 Ok(_) => conn.close(Cause::TakenOver, ReasonCode::SessionTakenOver),
                 Err(_) => {}
-            }),
+            },
         );
     }
 }

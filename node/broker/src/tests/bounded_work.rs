@@ -7,7 +7,9 @@ use state::limits::FAN_OUT_MAX;
 
 use super::bench::QUEUE_COMMANDS;
 use super::*;
-use crate::pacer::{APPLY_MS_MAX, BYTES_MIN, PERMITS_MIN, PUBLISHES_PER_TURN, UNCONFIRMED_MAX};
+use crate::log::APPLY_MS_MAX;
+use crate::pacing::{BYTES_MIN, Cost, PERMITS_MIN, UNCONFIRMED_MAX};
+use crate::publish::turn::TURN_WEIGHT;
 use crate::subscribe::crowds::CrowdReporter;
 
 /// Subscribes to filters of distinct shapes of 16 levels. Returns how many subscriptions the client has afterwards.
@@ -510,7 +512,7 @@ async fn commands_that_look_cheap_are_paced_by_their_measured_time() {
     assert_eq!((greedy.take().len(), modest.take().len()), (900, 21));
     let log: Vec<_> = bench.commands().filter_map(Command::published).collect();
     let last = log.iter().rposition(|message| *message.payload() == *b"modest").expect("published");
-    assert!(last < PERMITS_MIN + 3 * usize::from(PUBLISHES_PER_TURN), "{last}");
+    assert!(last < PERMITS_MIN + 3 * TURN_WEIGHT / Cost::of_command(0, 0).weight(), "{last}");
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ mod cut_off;
 mod declared_down_but_alive;
 mod delayed;
 mod drops;
+mod entrance;
 mod epochs;
 mod fence;
 mod group_rules;

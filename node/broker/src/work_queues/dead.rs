@@ -13,6 +13,7 @@ use tracing::warn;
 
 use super::WorkQueues;
 use crate::SinkError;
+use crate::log::Sponsor;
 
 /// Jobs or dead letters in one command, and their bytes. A single one may be larger.
 const BATCH: usize = 256;
@@ -46,7 +47,8 @@ impl WorkQueues {
             let jobs = records.iter().map(|(id, r)| (*id, r.message.clone(), r.timestamp_ms())).collect();
             let bury = WorkCommand::Bury { name: name.clone(), feed: queue.feed, jobs };
             self.node.report_date();
-            if self.node.log.propose_and_wait(Command::WorkQueue(bury)).await.is_err() {
+            let sponsor = Sponsor::owner(Owner::Queue(name.clone()));
+            if self.node.log.submit_and_wait(sponsor, Command::WorkQueue(bury)).await.is_err() {
                 return;
             }
             if self.warnings.permit().is_some() {

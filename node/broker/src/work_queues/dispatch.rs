@@ -18,13 +18,14 @@ use util::env;
 
 use super::WorkerInfo;
 use super::hand_out::HandOut;
-use super::pool::{Pool, Proposal};
+use super::pool::{PendingReport, Pool};
 use super::receipt::Receipt;
 use super::worker::WorkerSubscription;
 use super::worker_acl::{WorkerAcl, denial};
 use crate::access::Acl;
 use crate::backlog::Backlogs;
 use crate::lease::LeaseGate;
+use crate::log::Proposal;
 use crate::node::LocalNode;
 use crate::topics::answer::{Answer, Verb};
 
@@ -288,7 +289,7 @@ impl Dispatch {
     }
 }
 
-fn propose(node: &Arc<LocalNode>, Proposal { report, receipts, is_late }: Proposal) {
+fn propose(node: &Arc<LocalNode>, PendingReport { report, receipts, is_late }: PendingReport) {
     let command = WorkCommand::Report(report);
     let origin = node.clone();
     let done = move |applied: Result<Applied, Abandoned>| {
@@ -309,5 +310,5 @@ fn propose(node: &Arc<LocalNode>, Proposal { report, receipts, is_late }: Propos
             }
         });
     };
-    node.log.propose(Command::WorkQueue(command), Box::new(done));
+    node.log.submit(Proposal::of_node(Command::WorkQueue(command)), done);
 }

@@ -19,6 +19,7 @@ use state::{
 };
 
 use super::WorkQueues;
+use crate::log::Sponsor;
 
 /// Records per read, and reads per tick for all queues together.
 const PAGE: usize = 1_024;
@@ -281,7 +282,7 @@ impl WorkQueues {
 
     async fn propose_removal(&self, command: WorkCommand) {
         // Whatever is left afterwards is scheduled again.
-        let _ = self.node.log.propose_and_wait(Command::WorkQueue(command)).await;
+        let _ = self.node.log.submit_and_wait(Sponsor::Node, Command::WorkQueue(command)).await;
     }
 
     fn with_queue<T>(&self, name: &str, feed: FeedId, read: impl FnOnce(&WorkQueue) -> T) -> Option<T> {

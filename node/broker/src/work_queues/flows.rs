@@ -7,12 +7,13 @@ use std::sync::{Arc, Weak};
 
 use accounting::Owner;
 use parking_lot::Mutex;
-use state::{Command, FeedId, FlowCommand, Outcome, Record};
+use state::{BirthOrigin, Command, FeedId, FlowCommand, Outcome, Record};
 use tokio::sync::Notify;
 use util::env;
 
 use crate::ChangeFailed;
 use crate::backlog::Backlogs;
+use crate::log::Sponsor;
 use crate::node::LocalNode;
 
 pub struct FlowQueues {
@@ -32,7 +33,7 @@ impl FlowQueues {
     /// `NotFound`: the flow was removed. `Full`: the queue has no room.
     pub async fn apply(&self, command: FlowCommand) -> Result<u64, ChangeFailed> {
         self.node.report_date();
-        self.count(Command::Flow(command)).await
+        self.count(Sponsor::owner(Owner::Flow(command.flow.clone())), Command::Flow(command)).await
     }
 
     /// Records the births that a flow has read from a remote broker, and returns the revision of the last.
@@ -40,11 +41,15 @@ impl FlowQueues {
     /// # Errors
     /// `NotFound`: the flow no longer decodes Sparkplug.
     pub async fn record_births(&self, batch: state::BirthBatch) -> Result<u64, ChangeFailed> {
-        self.count(Command::Births(batch)).await
+        let sponsor = match &batch.origin {
+            BirthOrigin::Remote { flow, .. } => Sponsor::owner(Owner::Flow(flow.clone())),
+            BirthOrigin::Local { .. } => Sponsor::Node,
+        };
+        self.count(sponsor, Command::Births(batch)).await
     }
 
-    async fn count(&self, command: Command) -> Result<u64, ChangeFailed> {
-        match self.node.log.propose_and_wait(command).await?.outcome {
+    async fn count(&self, sponsor: Sponsor, command: Command) -> Result<u64, ChangeFailed> {
+        match self.node.log.submit_and_wait(sponsor, command).await?.outcome {
             Outcome::Unchanged(why) => Err(why.into()),
             Outcome::Stale => Err(cluster::raft::Abandoned.into()),
             Outcome::Counted(count) => Ok(count),

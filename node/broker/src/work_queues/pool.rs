@@ -25,7 +25,7 @@ use crate::topics::answer::{Answer, Verb};
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A report, and the answers that are acknowledged once it is committed.
-pub(super) struct Proposal {
+pub(super) struct PendingReport {
     pub report: Report,
     pub receipts: Vec<Receipt>,
     /// It is a `done` for a job that its worker no longer holds, and succeeds only if it completes the job.
@@ -422,13 +422,13 @@ impl Pool {
     }
 
     /// What the cluster has to learn.
-    pub(super) fn take_proposals(&mut self) -> Vec<Proposal> {
+    pub(super) fn take_proposals(&mut self) -> Vec<PendingReport> {
         self.update_room();
         self.paused_until = self.paused_until.filter(|until| env::now() < *until);
         let (room, healthy_workers) =
             if self.paused_until.is_some() { (0, 0) } else { (self.room(), self.healthy.min(2)) };
         let credit = self.assigned + room;
-        let proposal = |results, receipts, is_late| Proposal {
+        let proposal = |results, receipts, is_late| PendingReport {
             report: Report {
                 name: self.name.clone(),
                 feed: self.feed,
@@ -441,7 +441,7 @@ impl Pool {
         };
         // Each has a command of its own, whose outcome tells whether it was in time.
         let late = self.late.drain(..).map(|(result, receipt)| proposal(vec![result], vec![receipt], true));
-        let mut proposals: Vec<Proposal> = late.collect();
+        let mut proposals: Vec<PendingReport> = late.collect();
         if !self.results.is_empty() || (credit, healthy_workers) != self.reported {
             proposals.push(proposal(
                 std::mem::take(&mut self.results),

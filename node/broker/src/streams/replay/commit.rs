@@ -5,10 +5,13 @@ use std::sync::Arc;
 use mqtt::SubOptions;
 use state::limits::UNDER_PRESSURE;
 use state::{Address, Body, Command, Filled, Outcome, Place, Record, Seek, StreamCommand, StreamPage};
+use tokio::sync::oneshot;
 
 use super::Replay;
 use crate::deliver::fanout::ids;
-use crate::pacer::Permit;
+use crate::log::Sponsor;
+use crate::node::clients::requester_of;
+use crate::pacing::{Cost, Ticket};
 use crate::streams::readers::Reader;
 use crate::streams::scan::Page;
 
@@ -41,12 +44,11 @@ impl Replay {
         let Some((client, incarnation)) = self.reader.conn.claim() else { return false };
         let (client, filter) = (client.clone(), self.reader.whole.clone());
         let to = Place { feed: self.scanner.feed, offset, seek: self.bounded.span.map(Seek::Done) };
-        let _permit = match entries.len() {
-            0 => Permit::EXEMPT,
-            count => {
-                Box::pin(self.streams.backlogs.pacer.permit_page(self.reader.owner.clone(), count)).await
-            }
-        };
+        // The page has no payloads. Bytes close the window by saturating the log, so they could not be sent after their turn.
+        let ticket = Ticket::unordered(requester_of(&self.reader.conn), Cost::of_page(entries.len(), 0));
+        let (grant, granted) = oneshot::channel();
+        self.streams.node.log.pacer.pace(ticket, move |permit| drop(grant.send(permit)));
+        let Ok(permit) = granted.await else { return false };
         // Memory may have become short while the page waited. It is read again, smaller.
         if entries.len() as u64 > UNDER_PRESSURE.messages
             && self.streams.node.state().cluster().pressure().memory
@@ -54,7 +56,11 @@ impl Replay {
             return false;
         }
         let read = StreamPage { client, incarnation, filter, from: self.committed, to, entries };
-        let applied = self.streams.node.log.propose_and_wait(Command::Stream(command(Box::new(read))));
+        let applied = self
+            .streams
+            .node
+            .log
+            .submit_and_wait(Sponsor::Paid(permit), Command::Stream(command(Box::new(read))));
         let is_committed = applied.await.is_ok_and(|applied| applied.outcome == Outcome::Ok);
         if is_committed {
             self.committed = Some(to);

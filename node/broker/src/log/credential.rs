@@ -1,6 +1,6 @@
 //! The credential of the API request that a task works for.
 //!
-//! It is a task-local, so that a handler cannot forget to pass it on. [`Log`](super::log::Log) attaches it to every
+//! It is a task-local, so that a handler cannot forget to pass it on. [`Log`](super::Log) attaches it to every
 //! command that the task waits for.
 
 use state::ApiCredential;
