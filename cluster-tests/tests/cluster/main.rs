@@ -61,6 +61,7 @@ mod forwarded;
 mod generated_credentials;
 mod growth;
 mod harness;
+mod held_wills;
 mod identities;
 mod idle;
 mod idle_log;

@@ -161,6 +161,14 @@ impl Service for Front {
         }
     }
 
+    fn will(&self, conn: &Conn) -> Option<Arc<mqtt::Message>> {
+        self.broker.state().sessions().will_message(conn.client())
+    }
+
+    fn disconnecting(&self, conn: &Conn, why: Ended) {
+        self.broker.disconnect.announce(conn, why);
+    }
+
     fn ended(&self, conn: &Arc<Conn>, why: Ended) {
         self.broker.disconnect.ended(conn, why);
     }

@@ -2,6 +2,7 @@
 //! has produced.
 
 mod accepting;
+mod lookahead;
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};
 use mqtt::ReasonCode;
 use session::overload::Level;
-use session::{Cause, Context, Flow, Metric, WriteBatch, flush_writes};
+use session::{Cause, Context, Flow, LookaheadCause, Metric, WriteBatch, flush_writes};
 use util::env::{self, Instant};
 use util::workers::Workers;
 
@@ -297,6 +298,9 @@ impl Loop {
             self.remove(token);
             return;
         }
+        if slot.hung_up && slot.reading == Reading::Held {
+            return self.look_ahead(token, LookaheadCause::HungUp);
+        }
         // A connection with unprocessed packets has its turn after the others, unless it has hung up.
         if slot.hung_up || (event.is_readable() && !slot.inbound.is_behind()) {
             self.read(token);
@@ -428,6 +432,9 @@ impl Loop {
                     // After a stall of this loop, CONNECT and the client's close arrive as one event.
                     if slot.hung_up && slot.closed_before_connack() {
                         return self.remove(token);
+                    }
+                    if slot.hung_up {
+                        self.look_ahead(token, LookaheadCause::HungUp);
                     }
                 }
                 self.check(token);
@@ -581,6 +588,7 @@ impl Loop {
     /// Ends a connection. The client gets a moment to read the last packets and to close, because a reset
     /// could overtake them.
     fn linger(&mut self, token: Token) {
+        self.look_ahead(token, LookaheadCause::Ending);
         let Some(slot) = self.slot(token) else { return };
         let reading = std::mem::replace(&mut slot.reading, Reading::Discarding);
         if reading == Reading::Discarding {
@@ -602,6 +610,7 @@ impl Loop {
         if self.slot(token).is_none() {
             return;
         }
+        self.look_ahead(token, LookaheadCause::Ending);
         self.advance_setup(token, Setup::Over);
         let mut slot = self.slots.remove(token.0 & (SLOTS - 1));
         self.mailbox.context.counters.subtract(Metric::SocketBytes, slot.memory_bytes());

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use session::{Conn, Flow, Inbound, Transport as _};
+use session::{Conn, Flow, Inbound, LookaheadCause, Transport as _};
 
 use super::proxy::Proxied;
 use super::refused::Refused;
@@ -182,6 +182,34 @@ impl Slot {
             }
         }
         Progress::More
+    }
+
+    /// Whether packets of the client may be waiting, in the node or in the socket.
+    pub fn has_unprocessed_input(&self) -> bool {
+        self.reading == Reading::Held || (self.reading == Reading::On && self.inbound.keeps_bytes())
+    }
+
+    /// Reads the socket until it is empty or a DISCONNECT is found, without processing any packet.
+    pub fn look_ahead(&mut self, buffers: &mut Buffers, cause: LookaheadCause) {
+        let Self { conn, transport, inbound, layers, .. } = self;
+        let Some(mut lookahead) = inbound.look_ahead(conn, cause) else { return };
+        let Buffers { raw, plain, .. } = buffers;
+        while lookahead.wants_more() {
+            let Ok(read @ 1..) = transport.read(raw) else { return };
+            let mut bytes = &mut raw[..read];
+            if let Some(tls) = layers.as_ref().and_then(|layers| layers.tls.as_ref()) {
+                plain.clear();
+                if tls.receive(bytes, plain).is_err() {
+                    // The record is consumed, so no later read would report the error.
+                    return conn.writer().abort();
+                }
+                bytes = plain;
+            }
+            match layers.as_mut().and_then(|layers| layers.websocket.as_mut()) {
+                Some(websocket) => websocket.look_ahead(&mut lookahead, bytes),
+                None => lookahead.append(bytes),
+            }
+        }
     }
 
     /// Passes bytes from the socket up to MQTT. `More`: reading continues.

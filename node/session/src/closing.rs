@@ -29,6 +29,10 @@ impl Stage {
         was_open
     }
 
+    pub fn is_closed_by_node(self) -> bool {
+        matches!(self, Self::Closing(Some(_)))
+    }
+
     /// The front end is done with the connection. Returns why this side closed it, if it did.
     pub fn stop(&mut self) -> Option<Cause> {
         match *self {

@@ -3,6 +3,7 @@
 mod aliases;
 mod authentication;
 mod connecting;
+mod lookahead;
 mod partial;
 mod publishing;
 mod quota;
@@ -16,6 +17,7 @@ use state::{DeliveryStep, QueueSeq};
 
 use self::aliases::Aliases;
 use self::authentication::{Authentication, TOO_EARLY};
+pub use self::lookahead::{Lookahead, LookaheadCause};
 use self::partial::Partial;
 use self::publishing::Pace;
 use self::requests::Requests;
@@ -105,6 +107,9 @@ struct Rare {
     aliases: Option<Box<Aliases>>,
     /// The client's own DISCONNECT.
     disconnect: Option<Ended>,
+    /// A DISCONNECT behind packets that are not processed yet.
+    disconnect_ahead: Option<Ended>,
+    has_looked_ahead: bool,
     authentication: Option<Authentication>,
     /// When the client's authorization expires.
     expires_ms: Option<u64>,
@@ -358,11 +363,16 @@ impl Inbound {
     /// Called when the connection is over: tells the broker, once.
     pub fn end(&mut self, conn: &Arc<Conn>) {
         self.phase = Phase::Over;
-        self.partial = None;
-        let disconnect = self.rare.take().and_then(|rare| rare.disconnect);
+        let (disconnect, disconnect_ahead) =
+            self.rare.take().map_or((None, None), |rare| (rare.disconnect, rare.disconnect_ahead));
         let closed = conn.out.lock().stage.stop();
         // From here on it cannot be accepted.
         let accepted = conn.is_accepted();
+        if accepted && disconnect.is_none() && self.stalled {
+            self.count_unprocessed(conn);
+        }
+        self.partial = None;
+        let disconnect = if closed.is_none() { disconnect.or(disconnect_ahead) } else { disconnect };
         conn.trace(|| {
             Event::here("closed").saying(match (disconnect, closed) {
                 (Some(_), _) => "by the client",
@@ -589,24 +599,28 @@ impl Inbound {
     }
 
     fn disconnect(&mut self, conn: &Arc<Conn>, disconnect: &Disconnect<'_>) -> Result<(), DecodeError> {
+        let why = self.ending_by(conn, disconnect)?;
+        conn.trace(|| Event { reason: Some(disconnect.reason), ..Event::received("DISCONNECT") });
+        let was_open = conn.out.lock().stage.leave();
+        if was_open {
+            self.rare.get_or_insert_default().disconnect = Some(why);
+        }
+        self.phase = Phase::Over;
+        Ok(())
+    }
+
+    fn ending_by(&self, conn: &Conn, disconnect: &Disconnect<'_>) -> Result<Ended, DecodeError> {
         if self.expires_at_once && disconnect.session_expiry_s.is_some_and(|s| s != 0) {
             // [MQTT-3.14.2.2.2]
             return Err(DecodeError::protocol(
                 "DISCONNECT cannot set a session expiry if it was 0 in CONNECT",
             ));
         }
-        conn.trace(|| Event { reason: Some(disconnect.reason), ..Event::received("DISCONNECT") });
-        let expiry_max_s = conn.limits().session_expiry_max_s;
-        let was_open = conn.out.lock().stage.leave();
-        if was_open {
-            self.rare.get_or_insert_default().disconnect = Some(Ended::Disconnect {
-                // [MQTT-3.14.4-3]
-                with_will: disconnect.reason != ReasonCode::Success,
-                expiry_s: disconnect.session_expiry_s.map(|s| s.min(expiry_max_s)),
-            });
-        }
-        self.phase = Phase::Over;
-        Ok(())
+        Ok(Ended::Disconnect {
+            // [MQTT-3.14.4-3]
+            with_will: disconnect.reason != ReasonCode::Success,
+            expiry_s: disconnect.session_expiry_s.map(|s| s.min(conn.limits().session_expiry_max_s)),
+        })
     }
 }
 

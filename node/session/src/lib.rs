@@ -51,7 +51,7 @@ pub use durability::Durability;
 pub use event::{Direction, Event};
 pub use fence::{Fence, FenceSource};
 pub use handshake::{AuthStep, Handshake, LogIn};
-pub use inbound::{Flow, Inbound};
+pub use inbound::{Flow, Inbound, Lookahead, LookaheadCause};
 pub use limits::Limits;
 pub use minority::Minority;
 pub use namespace::Namespace;

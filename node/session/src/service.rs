@@ -214,6 +214,15 @@ pub trait Service: Send + Sync + 'static {
     /// its session, on any node, as it left it.
     fn ended(&self, conn: &Arc<Conn>, why: Ended);
 
+    /// The will that the end of the connection could publish.
+    fn will(&self, _conn: &Conn) -> Option<Arc<mqtt::Message>> {
+        None
+    }
+
+    /// The client has sent DISCONNECT behind packets that are not processed yet. However the connection ends, `why` should
+    /// decide about its will.
+    fn disconnecting(&self, _conn: &Conn, _why: Ended) {}
+
     /// The cluster's clock as this node estimates it, milliseconds; `expires_at_ms` is compared with it.
     /// Unlike the methods above, it may be called with a connection locked.
     fn clock_ms(&self) -> u64;

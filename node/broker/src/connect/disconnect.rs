@@ -71,11 +71,7 @@ impl DisconnectHandler {
             return;
         }
         self.queues.flush_session(conn);
-        let (will, expiry_s) = match why {
-            Ended::Disconnect { with_will: false, expiry_s } => (WillFate::Discard, expiry_s),
-            Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
-            Ended::Closed(_) => (WillFate::Fire, None),
-        };
+        let (will, expiry_s) = will_and_expiry(why);
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { expiry_s, sent, ..Release::new(client.clone(), incarnation, will) };
         let sponsor = Sponsor::Requester(requester_of(conn));
@@ -103,6 +99,13 @@ impl DisconnectHandler {
         } else {
             propose();
         }
+    }
+
+    /// Commits what a DISCONNECT says about the will and the session, ahead of the packets that precede it.
+    pub(crate) fn announce(&self, conn: &Conn, why: Ended) {
+        let Some((client, incarnation)) = conn.claim() else { return };
+        let (will, expiry_s) = will_and_expiry(why);
+        self.node.log.announce(&Release { expiry_s, ..Release::new(client.clone(), incarnation, will) });
     }
 
     /// Ends a client's connection, on whatever node, and its session: claims the client id for nobody, with a
@@ -138,6 +141,14 @@ impl DisconnectHandler {
 /// The command that ends a claim.
 pub(super) fn log_off(node: &LocalNode, release: Release, why: Gone) -> Command {
     Command::Release(Release { departure: Some(Departure { why, at_ms: node.date_ms() }), ..release })
+}
+
+fn will_and_expiry(why: Ended) -> (WillFate, Option<u32>) {
+    match why {
+        Ended::Disconnect { with_will: false, expiry_s } => (WillFate::Discard, expiry_s),
+        Ended::Disconnect { with_will: true, expiry_s } => (WillFate::Fire, expiry_s),
+        Ended::Closed(_) => (WillFate::Fire, None),
+    }
 }
 
 fn gone(why: Ended) -> Gone {

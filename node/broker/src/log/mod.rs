@@ -204,7 +204,7 @@ impl Log {
 
     /// A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded will
     /// [MQTT-3.14.4-3] nor lose a new expiry interval, so these go ahead. Returns whether the release may wait.
-    fn announce(&self, release: &Release) -> bool {
+    pub(crate) fn announce(&self, release: &Release) -> bool {
         let Release { ref client, incarnation, will, expiry_s, .. } = *release;
         let state = self.link.state.read();
         let sessions = state.sessions();

@@ -17,7 +17,7 @@ pub use origin::{AllowedOrigin, BadOrigin, Origin, OriginPolicy};
 pub use upgrade::{Refusal, answer};
 
 use mqtt::{DecodeError, ReasonCode};
-use session::{Conn, Flow, Inbound, Limits, pool};
+use session::{Conn, Flow, Inbound, Limits, Lookahead, pool};
 
 use crate::proxy::Forwarding;
 use crate::refused::Refused;
@@ -165,6 +165,24 @@ impl WebSocket {
         };
         conn.context().counters.protocol_error(reason);
         Flow::Broken(DecodeError::new(reason, violation.what))
+    }
+
+    /// As [`Self::feed`], for a client that has hung up and needs no pongs.
+    pub fn look_ahead(&mut self, lookahead: &mut Lookahead<'_>, mut bytes: &mut [u8]) {
+        let State::Open(reader) = &mut self.state else { return };
+        while let Some(event) = reader.next(&mut bytes) {
+            let last = match event {
+                Ok(Event::Data(piece)) => {
+                    lookahead.append(piece);
+                    continue;
+                }
+                Ok(Event::Ping(_)) => continue,
+                Ok(Event::Close(status)) => Ok(status),
+                Err(violation) => Err(violation),
+            };
+            self.state = State::Leaving(last);
+            return;
+        }
     }
 
     /// Takes bytes that arrive after this side has closed. Only the client's Close frame matters.

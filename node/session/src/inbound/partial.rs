@@ -64,6 +64,11 @@ impl Partial {
         }
     }
 
+    /// Records what was read ahead, and returns whether there is room for more.
+    pub fn charge_read_ahead(&mut self, conn: &Conn) -> bool {
+        self.charge(conn).reservation.room_at(Priority::Normal) > 0
+    }
+
     fn charge(&mut self, conn: &Conn) -> &mut Charge {
         let charge = self.charge.get_or_insert_with(|| Box::new(Charge::new(conn, Category::Inbound)));
         charge.reservation.resize(heap::block(self.bytes.capacity()) as u64);

@@ -76,6 +76,10 @@ impl<'a> SessionsView<'a> {
         self.sessions.get(client).is_some_and(Claimed::has_will)
     }
 
+    pub fn will_message(self, client: &str) -> Option<Arc<mqtt::Message>> {
+        Some(Arc::clone(&self.sessions.get(client)?.will()?.message))
+    }
+
     /// Whether a connection leaves neither a session nor a will when it ends.
     pub fn leaves_nothing(self, client: &str, incarnation: Incarnation) -> bool {
         match self.sessions.get(client) {
