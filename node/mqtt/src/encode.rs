@@ -103,12 +103,26 @@ pub fn publish_len(p: &PublishOut<'_>) -> usize {
 /// [`Oversize`]; nothing was appended then.
 #[inline]
 pub fn publish(out: &mut Vec<u8>, p: &PublishOut<'_>) -> Result<Option<usize>, Oversize> {
+    publish_with(out, p, p.message.payload)
+}
+
+/// Appends a PUBLISH without its payload, which the caller must send next.
+///
+/// # Errors
+/// [`Oversize`]; nothing was appended then.
+pub fn publish_header(out: &mut Vec<u8>, p: &PublishOut<'_>) -> Result<(), Oversize> {
+    publish_with(out, p, &[]).map(drop)
+}
+
+/// Appends the header of a PUBLISH, and `payload` in place of its own.
+#[inline(always)]
+fn publish_with(out: &mut Vec<u8>, p: &PublishOut<'_>, payload: &[u8]) -> Result<Option<usize>, Oversize> {
     let remaining = p.remaining_len();
     let topic = p.topic();
     if remaining > MAX_REMAINING_LEN || topic.len() > write::MAX_FIELD_LEN {
         return Err(Oversize);
     }
-    out.reserve(5 + remaining);
+    out.reserve(5 + remaining - p.message.payload.len() + payload.len());
     let has_id = p.qos != QoS::AtMostOnce;
     let dup = p.dup && has_id;
     out.push(kind::PUBLISH << 4 | u8::from(dup) << 3 | (p.qos as u8) << 1 | u8::from(p.retain));
@@ -132,7 +146,7 @@ pub fn publish(out: &mut Vec<u8>, p: &PublishOut<'_>) -> Result<Option<usize>, O
         }
         out.extend_from_slice(p.message.properties);
     }
-    out.extend_from_slice(p.message.payload);
+    out.extend_from_slice(payload);
     Ok(id_at)
 }
 

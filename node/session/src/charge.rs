@@ -1,15 +1,17 @@
 //! What both directions of a connection need to use the node's memory account: a reservation, the retry timer of a
 //! refused request, and the detection of a client that pins memory.
 
-use accounting::{Category, Owner, Reservation};
+use accounting::{Category, Class, Owner, Reservation};
 use mqtt::Publication;
 use util::heap;
 
-use crate::Conn;
+use crate::{Conn, Context};
 
 /// What a connection may buffer in each direction without asking the account. It keeps the account off the hot path, and
 /// lets a client that keeps up make progress whatever the others hold.
 pub(crate) const ALLOWANCE_BYTES: usize = 16 << 10;
+/// A larger delivery is not copied for many connections, whose allowances would add up.
+pub(crate) const SMALL_DELIVERY_BYTES: usize = 2 << 10;
 /// Closing a stalled connection that holds no more than this is not worth its reconnect.
 pub(crate) const EVICTABLE_BYTES: usize = 4 << 10;
 
@@ -21,12 +23,21 @@ const BACKOFF_MAX_MS: u64 = 500;
 /// Progress is sampled this often per stall timeout.
 const SAMPLES_PER_TIMEOUT: u64 = 4;
 
-/// What the allocations of a buffered message take besides its bytes.
-const MESSAGE_OVERHEAD_BYTES: usize = 192;
+/// What the allocations of a buffered message take besides its bytes. Sharing a smaller payload may cost more than it saves.
+pub(crate) const MESSAGE_OVERHEAD_BYTES: usize = 192;
 
 /// The memory that a buffer needs to own this message.
 pub fn held_bytes(publication: &Publication<'_>) -> usize {
     heap::block(publication.size_bytes()) + MESSAGE_OVERHEAD_BYTES
+}
+
+impl Context {
+    /// The memory that is left for avoidable copies. They may fill an eighth of the buffers' budget, so that they never
+    /// displace the shared messages of lagging clients, which may fill half.
+    pub fn spare_buffer_bytes(&self) -> u64 {
+        let usage = self.memory.usage();
+        (usage.budget(Class::Buffer) / 8).saturating_sub(usage.of_class(Class::Buffer))
+    }
 }
 
 impl Conn {

@@ -1,18 +1,21 @@
 //! The bytes and queues for one client, which its lock protects.
 
+mod chain;
 mod memory;
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use auth::Outcome;
-use mqtt::{ReasonCode, frame_len};
+use mqtt::{Oversize, PublishOut, ReasonCode, encode, frame_len};
 use state::Replays;
 
+use self::chain::Chain;
 use self::memory::OutboundMemory;
-pub(crate) use self::memory::{HEADER_BYTES, packet_bytes};
+pub(crate) use self::memory::{HEADER_BYTES, Request, packet_bytes};
 use super::acks::Receiving;
 use super::closing::Stage;
-use super::deliver::Sending;
+use super::deliver::{Sending, SharedMessage};
 use super::handshake::PendingConnack;
 use super::status::{Framing, Status, WriteState};
 use super::{pool, websocket};
@@ -28,6 +31,8 @@ pub(super) struct Cold {
     pub head: usize,
     /// Where the open WebSocket frame begins in the buffer: [`FRAME_HEADER_MAX`] bytes of room, then its payload.
     frame: Option<u32>,
+    /// The output up to the last shared payload, which precedes the buffer. Never empty.
+    chain: Option<Box<Chain>>,
     /// The client's Maximum Packet Size.
     pub maximum_packet: Option<u32>,
     pub connack: Option<Box<PendingConnack>>,
@@ -43,6 +48,8 @@ pub(super) struct Cold {
     pub behind_since_ms: Option<NonZeroU64>,
     /// Deliveries of a persistent session or a shared subscription, or retained messages, found the outbox or the window full.
     pub wants_more: bool,
+    /// The socket has been full since the client last caught up.
+    is_slow: bool,
     /// Why this side has closed the connection.
     pub closed_for: Option<ReasonCode>,
     /// Nothing is written until [`Handshake::release_output`](super::Handshake::release_output).
@@ -62,6 +69,22 @@ pub(super) struct Outbound {
     pub packets: u16,
     pub status: Status,
     pub stage: Stage,
+}
+
+/// Bytes that the writer has taken from an outbox.
+#[derive(Debug)]
+pub(super) struct Taken {
+    pub bytes: Vec<u8>,
+    /// Bytes at the front that are already written.
+    pub head: usize,
+    /// The bytes are a temporary copy of the start of the chain.
+    is_gathered: bool,
+}
+
+impl Taken {
+    pub fn unwritten(&self) -> &[u8] {
+        &self.bytes[self.head..]
+    }
 }
 
 impl Default for Outbound {
@@ -137,9 +160,13 @@ impl Outbound {
         }
     }
 
-    /// Bytes that wait, without those that are being written.
+    fn chain(&self) -> Option<&Chain> {
+        self.cold.as_ref()?.chain.as_deref()
+    }
+
+    /// Bytes that wait, without a buffer that was [taken](Self::take).
     pub fn len(&self) -> usize {
-        self.buf.len() - self.head()
+        self.buf.len() - self.head() + self.chain().map_or(0, Chain::len)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -169,11 +196,32 @@ impl Outbound {
 
     /// As [`Outbound::buffer`], for a PUBLISH, which may have to wait for a SUBACK.
     pub fn publish_buffer(&mut self, retained: bool) -> &mut Vec<u8> {
-        if self.try_receiving().is_some_and(|receiving| receiving.defers(retained)) {
-            &mut self.receiving().deferred
-        } else {
-            self.buffer()
-        }
+        if self.defers(retained) { &mut self.receiving().deferred } else { self.buffer() }
+    }
+
+    /// Whether a PUBLISH has to wait for a SUBACK.
+    pub fn defers(&self, retained: bool) -> bool {
+        self.try_receiving().is_some_and(|receiving| receiving.defers(retained))
+    }
+
+    /// Appends a PUBLISH without copying its payload. It must not be one that the outbox [defers](Self::defers).
+    ///
+    /// # Errors
+    /// The packet exceeds the limit of MQTT, and nothing was appended.
+    pub fn append_shared(
+        &mut self,
+        publish: &PublishOut<'_>,
+        shared: &Arc<SharedMessage>,
+    ) -> Result<(), Oversize> {
+        debug_assert!(!self.defers(publish.retain));
+        encode::publish_header(self.buffer(), publish)?;
+        self.seal_before(shared.message.payload().len());
+        let buf = std::mem::take(&mut self.buf);
+        let cold = self.cold();
+        let head = std::mem::take(&mut cold.head);
+        cold.chain.get_or_insert_default().push_back(&buf[head..], shared.clone());
+        pool::give(buf);
+        Ok(())
     }
 
     /// Appends packets that have been counted, on a WebSocket each in its own frame.
@@ -223,10 +271,18 @@ impl Outbound {
 
     /// Completes the open WebSocket frame: the bytes appended since it was opened become the payload of one
     /// binary frame [MQTT-6.0.0-1].
+    #[inline]
     fn seal(&mut self) {
+        if self.status.framing() != Framing::None {
+            self.seal_before(0);
+        }
+    }
+
+    /// As [`Self::seal`], for a frame that continues with `shared_bytes` outside the buffer.
+    fn seal_before(&mut self, shared_bytes: usize) {
         let Some(start) = self.cold.as_mut().and_then(|cold| cold.frame.take()) else { return };
         let start = start as usize;
-        let payload = self.buf.len() - start - FRAME_HEADER_MAX;
+        let payload = self.buf.len() - start - FRAME_HEADER_MAX + shared_bytes;
         if payload == 0 {
             self.buf.truncate(start);
             return;
@@ -283,7 +339,13 @@ impl Outbound {
             && cold.sending.as_ref().is_none_or(|sending| !sending.has_queued())
         {
             cold.behind_since_ms = None;
+            cold.is_slow = false;
         }
+    }
+
+    /// Whether the socket has been full lately, so that a copy is likely to stay in the outbox.
+    pub fn is_slow(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| cold.is_slow)
     }
 
     pub fn replays(&self) -> Option<&Replays> {
@@ -308,16 +370,44 @@ impl Outbound {
         self.wants_more() && (has_room() || self.replays().is_some())
     }
 
-    /// Takes the buffer for writing, and the number of bytes at its front that were already written.
-    pub fn take(&mut self) -> (Vec<u8>, usize) {
+    /// Takes the next bytes for writing. The caller must [put them back](Self::put_back).
+    pub fn take(&mut self) -> Taken {
+        if let Some(chain) = self.chain() {
+            let mut bytes = pool::take();
+            chain.gather(&mut bytes);
+            return Taken { bytes, head: 0, is_gathered: true };
+        }
         self.seal();
         let head = self.head();
         self.set_head(0);
-        (std::mem::take(&mut self.buf), head)
+        Taken { bytes: std::mem::take(&mut self.buf), head, is_gathered: false }
     }
 
-    /// Puts back what could not be written, in front of what was appended meanwhile.
-    pub fn put_back(&mut self, mut bytes: Vec<u8>, mut head: usize) {
+    /// Removes what was written. The rest stays in front of what was appended meanwhile.
+    #[inline]
+    pub fn put_back(&mut self, taken: Taken) {
+        if taken.is_gathered || !taken.unwritten().is_empty() {
+            self.keep_rest(taken);
+        } else {
+            pool::give(taken.bytes);
+        }
+    }
+
+    #[cold]
+    fn keep_rest(&mut self, Taken { mut bytes, mut head, is_gathered }: Taken) {
+        if let Some(cold) = &mut self.cold
+            && let Some(chain) = &mut cold.chain
+        {
+            if is_gathered {
+                chain.consume(head);
+            } else {
+                chain.push_front(&bytes[head..]);
+            }
+            if chain.is_empty() {
+                cold.chain = None;
+            }
+            return pool::give(bytes);
+        }
         self.seal();
         let newer_head = self.head();
         if head > bytes.len() / 2 {
@@ -327,17 +417,6 @@ impl Outbound {
         bytes.extend_from_slice(&self.buf[newer_head..]);
         pool::give(std::mem::replace(&mut self.buf, bytes));
         self.set_head(head);
-    }
-
-    /// Removes bytes that were written from [`Outbound::front`].
-    pub fn consume(&mut self, bytes: usize) {
-        let head = self.head() + bytes;
-        self.set_head(head);
-    }
-
-    /// Everything that waits. Call it only after [`Outbound::put_back`], while no frame is open.
-    pub fn front(&self) -> &[u8] {
-        &self.buf[self.head()..]
     }
 
     /// Returns the buffer to the pool if nothing waits.
@@ -351,6 +430,7 @@ impl Outbound {
     fn discard(&mut self) {
         if let Some(cold) = &mut self.cold {
             (cold.head, cold.frame) = (0, None);
+            cold.chain = None;
         }
         pool::give(std::mem::take(&mut self.buf));
     }
@@ -378,6 +458,7 @@ impl Outbound {
             let in_use = cold.head > 0
                 || cold.memory.is_some()
                 || cold.frame.is_some()
+                || cold.chain.is_some()
                 || cold.maximum_packet.is_some()
                 || cold.connack.is_some()
                 || cold.sending.is_some()

@@ -11,6 +11,7 @@ use auth::Certificate;
 use mqtt::Tenant;
 
 use super::{Counters, DeliveryInterest, Durability, Limits, Service};
+use crate::deliver::SharedIndex;
 use crate::overload::{LiveRate, Pressure};
 
 /// What all connections of a process share.
@@ -29,6 +30,7 @@ pub struct Context {
     pub counters: Counters,
     pub pressure: Pressure,
     pub service: Arc<dyn Service>,
+    pub(super) shared_index: Arc<SharedIndex>,
 }
 
 impl Context {
@@ -44,6 +46,7 @@ impl Context {
             counters: Counters::default(),
             pressure: Pressure::default(),
             service,
+            shared_index: Arc::default(),
         })
     }
 

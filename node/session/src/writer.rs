@@ -8,7 +8,7 @@ use util::batch::Flush;
 
 use super::closing::Stage;
 use super::deliver::Sender;
-use super::outbound::Outbound;
+use super::outbound::{Outbound, Taken};
 use super::status::{Framing, WriteState};
 use super::{Conn, Metric, pool};
 
@@ -76,10 +76,7 @@ impl Writer<'_> {
             self.conn.count_packets(&mut out);
             out.cold.take()
         };
-        let memory = cold.and_then(|cold| cold.memory);
-        for unsent in memory.iter().flat_map(|memory| memory.overflow()) {
-            self.conn.report_dropped(&unsent.message.borrow(), unsent.qos, Metric::DroppedClosed);
-        }
+        drop(cold);
     }
 
     /// Ends the stream of a closing connection if nothing waits to be written. Otherwise the front end
@@ -143,34 +140,32 @@ impl Writer<'_> {
                 }
             }
             out.clear_refusal();
-            let (bytes, mut head) = out.take();
+            let mut taken = out.take();
             out.status.set_write_state(WriteState::Writing);
             let tracker = out.try_sending_mut().and_then(|sending| sending.tracker.as_mut());
             let tracked = tracker.map(|tracker| tracker.take_unwritten());
-            let result = MutexGuard::unlocked(&mut out, || {
+            let mut result = MutexGuard::unlocked(&mut out, || {
                 if let Some(tracked) = tracked {
                     // Before the write, so that no acknowledgement is reported ahead of its delivery.
                     tracked.into_iter().for_each(|(sent, _)| conn.context().service.delivered(conn, sent));
                 }
-                self.write_all(&bytes, &mut head)
+                self.write_all(&mut taken)
             });
             if out.status.write_state() == WriteState::Finished {
-                return pool::give(bytes);
+                return pool::give(taken.bytes);
             }
             out.status.set_write_state(WriteState::Idle);
-            match result {
-                Ok(()) => pool::give(bytes),
-                Err(WriteError::WouldBlock) => {
-                    // The socket may have become writable before the state is `Blocked`, and that event would be
-                    // lost. So try once more under the lock.
-                    out.put_back(bytes, head);
-                    match self.write_some(out.front()) {
-                        Ok(written) => out.consume(written),
-                        Err(WriteError::WouldBlock) => return self.block(out),
-                        Err(WriteError::Broken) => return self.finish(out),
-                    }
-                }
-                Err(WriteError::Broken) => return self.finish(out),
+            if matches!(result, Err(WriteError::WouldBlock)) {
+                // The socket may have become writable before the state is `Blocked`, and that event would be lost. So try
+                // once more under the lock.
+                result = self.write_some(taken.unwritten()).map(|written| taken.head += written);
+            }
+            if matches!(result, Err(WriteError::Broken)) {
+                return self.finish(out);
+            }
+            out.put_back(taken);
+            if result.is_err() {
+                return self.block(out);
             }
         }
     }
@@ -186,9 +181,9 @@ impl Writer<'_> {
         }
     }
 
-    fn write_all(self, bytes: &[u8], head: &mut usize) -> Result<(), WriteError> {
-        while *head < bytes.len() {
-            *head += self.write_some(&bytes[*head..])?;
+    fn write_all(self, taken: &mut Taken) -> Result<(), WriteError> {
+        while taken.head < taken.bytes.len() {
+            taken.head += self.write_some(taken.unwritten())?;
         }
         Ok(())
     }

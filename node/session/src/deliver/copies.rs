@@ -1,10 +1,13 @@
 //! What the deliveries of one message to many clients have in common.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use accounting::Reservation;
 use mqtt::{Message, Oversize, Publication, PublishOut, QoS, Version, encode};
+
+use super::SharedMessage;
+use crate::Context;
 
 /// A larger packet is encoded for each client: that takes no longer than to copy it.
 const COPIED_BYTES_MAX: usize = 4 << 10;
@@ -14,8 +17,11 @@ const COPIED_BYTES_MAX: usize = 4 << 10;
 pub struct Copies {
     /// The owned form of the message, which all queues share.
     owned: OnceCell<Arc<Message>>,
-    /// The memory of `owned`, once a connection holds it.
-    pub(crate) charge: OnceCell<Arc<Reservation>>,
+    /// `owned` with its charge, once a connection holds it.
+    shared: OnceCell<Arc<SharedMessage>>,
+    /// The caller has provided `owned`, so other `Copies` may refer to the same allocation.
+    is_aliased: bool,
+    has_recipient: Cell<bool>,
     packet: RefCell<Packet>,
 }
 
@@ -48,7 +54,37 @@ struct Packet {
 
 impl Copies {
     pub fn of(message: Arc<Message>) -> Self {
-        Self { owned: OnceCell::from(message), ..Self::default() }
+        Self { owned: OnceCell::from(message), is_aliased: true, ..Self::default() }
+    }
+
+    pub(super) fn of_shared(shared: Arc<SharedMessage>) -> Self {
+        let copies = Self::of(shared.message.clone());
+        Self { shared: OnceCell::from(shared), ..copies }
+    }
+
+    /// Returns whether the new recipient is the only one so far.
+    pub(super) fn add_recipient(&self) -> bool {
+        !self.has_recipient.replace(true) && !self.is_aliased
+    }
+
+    /// The message, if a connection holds it already.
+    pub(crate) fn shared(&self, context: &Context) -> Option<&Arc<SharedMessage>> {
+        if self.shared.get().is_some() || !self.is_aliased {
+            return self.shared.get();
+        }
+        let indexed = context.shared_index.get(self.owned.get()?)?;
+        Some(self.shared.get_or_init(|| indexed))
+    }
+
+    /// Attaches the charge to a message that no connection holds yet.
+    pub(crate) fn share(
+        &self,
+        publication: &Publication<'_>,
+        charge: Reservation,
+        context: &Context,
+    ) -> &Arc<SharedMessage> {
+        let index = self.is_aliased.then_some(&context.shared_index);
+        self.shared.get_or_init(|| SharedMessage::new(self.owned(publication), charge, index))
     }
 
     pub fn owned(&self, publication: &Publication<'_>) -> Arc<Message> {

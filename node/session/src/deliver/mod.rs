@@ -4,11 +4,14 @@
 mod aliases;
 mod copies;
 mod paced;
+mod payload;
 mod queued;
 mod retained;
 mod sender;
 mod sending;
+mod shared;
 mod tracker;
+mod wait_queue;
 mod window;
 
 use std::sync::Arc;
@@ -22,8 +25,9 @@ pub use self::queued::QueuedDeliveries;
 pub use self::retained::{RetainedDeliveries, Take};
 pub(super) use self::sender::Sender;
 use self::sending::Acked;
-pub(super) use self::sending::{ClientAck, Queued, Sending};
+pub(super) use self::sending::{ClientAck, Sending};
 pub use self::sending::{Outstanding, Unsettled};
+pub(super) use self::shared::{SharedIndex, SharedMessage};
 pub use self::tracker::{DeliveryInterest, DeliveryStage, SentMessage};
 pub use self::window::{Unacknowledged, packet_id_of};
 use super::{Conn, Event, Metric};

@@ -8,7 +8,7 @@ use state::{FeedId, JobId};
 
 use super::sender::{Outgoing, Sender};
 use super::{Copies, Delivery, record};
-use crate::outbound::{Outbound, packet_bytes};
+use crate::outbound::{Outbound, Request};
 use crate::{Conn, Fence, Metric};
 
 /// Identifies the delivery of a job until its worker acknowledges it.
@@ -88,16 +88,14 @@ impl PacedDeliveries<'_> {
     fn send_in(self, out: &mut Outbound, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
         let conn = self.conn;
         debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
-        if self.window_room(out, delivery.qos) == 0
-            || out.is_congested()
-            || !out.reserve(conn, packet_bytes(delivery.publication))
-        {
+        if self.window_room(out, delivery.qos) == 0 || out.is_congested() {
             return false;
         }
         let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
-            true => Err(Metric::DroppedExpired),
-            false => Sender::new(conn, out).send(delivery, copies, now_ms),
+            true => Some(Err(Metric::DroppedExpired)),
+            false => Sender::new(conn, out).try_send(delivery, copies, now_ms),
         };
+        let Some(sent) = sent else { return false };
         record(conn, delivery, sent);
         true
     }
@@ -119,14 +117,21 @@ impl PacedDeliveries<'_> {
         let (conn, is_acknowledged) = (self.conn, qos != QoS::AtMostOnce);
         conn.with_out(|out| {
             // The job is leased already, so it does not yield to a congested socket.
-            if self.window_room(out, qos) == 0 || !out.reserve(conn, packet_bytes(&message.borrow())) {
+            if self.window_room(out, qos) == 0 {
                 return Err(JobNotSent::NoRoom);
             }
-            let packet_id = if is_acknowledged { out.sending().window.free_job_id(ticket) } else { 0 };
             let publication = &message.borrow();
-            let outgoing =
-                Outgoing { publication, subscription_ids, qos, retain: false, dup: false, packet_id };
-            if !Sender::new(conn, out).append_publish(&outgoing, &Copies::default(), now_ms) {
+            let delivery = Delivery { publication, qos, retain: false, subscription_ids, share: None };
+            let copies = Copies::default();
+            let payload = Sender::new(conn, out)
+                .reserve(&delivery, &copies, Request::Deferrable)
+                .ok_or(JobNotSent::NoRoom)?;
+            let packet_id = if is_acknowledged { out.sending().window.free_job_id(ticket) } else { 0 };
+            if !Sender::new(conn, out).append_publish(
+                &Outgoing::of(&delivery, packet_id, payload),
+                &copies,
+                now_ms,
+            ) {
                 return Err(JobNotSent::TooLarge);
             }
             if is_acknowledged {

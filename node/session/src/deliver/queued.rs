@@ -5,10 +5,11 @@ use std::sync::Arc;
 use mqtt::{QoS, ReasonCode};
 use state::{QueueSeq, QueuedDelivery};
 
+use super::payload::Payload;
 use super::sender::{Outgoing, Sender};
 use super::window::{Awaits, packet_id_of};
-use super::{Copies, is_expired};
-use crate::outbound::{HEADER_BYTES, Outbound, packet_bytes};
+use super::{Copies, Delivery, is_expired};
+use crate::outbound::{HEADER_BYTES, Outbound, Request};
 use crate::{Conn, Fence, Metric};
 
 /// Sends a persistent session's queue to its client.
@@ -40,18 +41,29 @@ impl QueuedDeliveries<'_> {
                     continue;
                 }
                 // PUBREL takes no part in flow control [MQTT-4.9.0-3].
-                if !(item.received || window.has_room(maximum))
-                    || window.has_job(packet_id_of(item.seq))
-                    || !reserve(conn, out, item)
-                {
+                let fits_window =
+                    (item.received || window.has_room(maximum)) && !window.has_job(packet_id_of(item.seq));
+                let publication = item.message.borrow();
+                let delivery = Delivery {
+                    publication: &publication,
+                    qos: item.qos,
+                    retain: item.retain,
+                    subscription_ids: &item.subscription_ids,
+                    share: None,
+                };
+                let copies = Copies::of(item.message.clone());
+                let payload = if fits_window { reserve(conn, out, item, &delivery, &copies) } else { None };
+                let Some(payload) = payload else {
                     out.cold().wants_more = true;
                     out.falls_behind(conn.context().service.monotonic_ms());
                     return index;
-                }
+                };
+                let outgoing =
+                    Outgoing { dup: item.dup, ..Outgoing::of(&delivery, packet_id_of(item.seq), payload) };
                 if item.received {
                     out.sending().window.push(item.seq, Awaits::Comp, None);
                     Sender::new(conn, out).append_pubrel(packet_id_of(item.seq), ReasonCode::Success);
-                } else if let Err(why) = append(Sender::new(conn, out), item, now_ms) {
+                } else if let Err(why) = append(Sender::new(conn, out), &outgoing, &copies, now_ms) {
                     Sender::new(conn, out).report_dropped(&item.message, why);
                     // Counts as delivered [MQTT-3.1.2-25].
                     let sending = out.sending();
@@ -145,21 +157,32 @@ impl QueuedDeliveries<'_> {
 }
 
 /// Makes room for a queued delivery. PUBREL needs no memory.
-fn reserve(conn: &Conn, out: &mut Outbound, item: &QueuedDelivery) -> bool {
+fn reserve<'c>(
+    conn: &Conn,
+    out: &mut Outbound,
+    item: &QueuedDelivery,
+    delivery: &Delivery<'_>,
+    copies: &'c Copies,
+) -> Option<Payload<'c>> {
     if item.received {
-        return !out.is_full(conn);
+        return (!out.is_full(conn)).then_some(Payload::Copied);
     }
     // With nothing in flight it does not yield, or QoS 0 traffic that keeps the socket full would starve the queue.
-    !(out.is_congested() && out.has_in_flight()) && out.reserve(conn, packet_bytes(&item.message.borrow()))
+    if out.is_congested() && out.has_in_flight() {
+        return None;
+    }
+    Sender::new(conn, out).reserve(delivery, copies, Request::Deferrable)
 }
 
 /// Appends the PUBLISH of a queued delivery, or returns why it is dropped.
-fn append(mut sender: Sender<'_>, item: &QueuedDelivery, now_ms: u64) -> Result<(), Metric> {
-    let &QueuedDelivery { seq, qos, retain, dup, ref message, ref subscription_ids, .. } = item;
-    if !dup && is_expired(message.expires_at_ms, now_ms) {
+fn append(
+    mut sender: Sender<'_>,
+    outgoing: &Outgoing<'_>,
+    copies: &Copies,
+    now_ms: u64,
+) -> Result<(), Metric> {
+    if !outgoing.dup && is_expired(outgoing.publication.expires_at_ms, now_ms) {
         return Err(Metric::DroppedExpired);
     }
-    let (publication, packet_id) = (&message.borrow(), packet_id_of(seq));
-    let outgoing = Outgoing { publication, subscription_ids, qos, retain, dup, packet_id };
-    sender.append_publish(&outgoing, &Copies::default(), now_ms).then_some(()).ok_or(Metric::DroppedTooLarge)
+    sender.append_publish(outgoing, copies, now_ms).then_some(()).ok_or(Metric::DroppedTooLarge)
 }

@@ -8,8 +8,8 @@ use mqtt::QoS;
 use state::{Replay, Replayed, Replays, Resumed};
 
 use super::{Copies, Delivered, Delivery, Sender, record};
-use crate::outbound::{Outbound, packet_bytes};
-use crate::{Conn, Fence, Limits};
+use crate::outbound::Outbound;
+use crate::{Conn, Fence, Limits, Metric};
 
 /// Unsent bytes above which no retained messages are appended for now.
 const BACKLOG_BYTES: usize = 32 << 10;
@@ -63,12 +63,11 @@ impl RetainedDeliveries<'_> {
         let resumed = self.conn.with_out(|out| {
             let mut replays = out.take_replays()?;
             let resumed = resume(&mut replays, &mut |replayed| {
-                let has_room = has_room(out, replayed.qos, self.conn.limits())
-                    && out.reserve(self.conn, packet_bytes(&replayed.message.borrow()));
-                if has_room {
-                    append(Sender::new(self.conn, out), replayed, now_ms);
-                }
-                has_room
+                has_room(out, self.conn.limits())
+                    && append(self.conn, replayed, |delivery, copies| {
+                        Sender::new(self.conn, out).try_send(delivery, copies, now_ms)
+                    })
+                    .is_some()
             });
             if resumed != Resumed::Finished {
                 out.cold().replays = Some(replays);
@@ -95,7 +94,10 @@ impl RetainedDeliveries<'_> {
         let delivered = self.conn.with_out(|out| {
             if let Some(mut replays) = out.take_replays() {
                 catch_up(&mut replays, &mut |replayed| {
-                    append(Sender::new(self.conn, out), replayed, now_ms) != Delivered::Dropped
+                    let delivered = append(self.conn, replayed, |delivery, copies| {
+                        Some(Sender::new(self.conn, out).send(delivery, copies, now_ms))
+                    });
+                    delivered != Some(Delivered::Dropped)
                 });
                 out.cold().replays = Some(replays);
             }
@@ -105,18 +107,21 @@ impl RetainedDeliveries<'_> {
     }
 }
 
-fn has_room(out: &Outbound, qos: QoS, limits: &Limits) -> bool {
+fn has_room(out: &Outbound, limits: &Limits) -> bool {
     out.backlog_bytes() < BACKLOG_BYTES.min(limits.outbox_max_bytes as usize)
-        && (qos == QoS::AtMostOnce
-            || out.try_sending().is_none_or(|sending| sending.has_room_at_once(out.receive_maximum)))
 }
 
-fn append(mut sender: Sender<'_>, replayed: Replayed<'_>, now_ms: u64) -> Delivered {
+/// Passes a retained message to `send`, and records the result. `None`: there is no room.
+fn append(
+    conn: &Conn,
+    replayed: Replayed<'_>,
+    send: impl FnOnce(&Delivery<'_>, &Copies) -> Option<Result<Delivered, Metric>>,
+) -> Option<Delivered> {
     let Replayed { message, qos, subscription_id } = replayed;
     let ids = if subscription_id == 0 { &[][..] } else { std::slice::from_ref(&subscription_id) };
     let publication = message.borrow();
     let delivery =
         Delivery { publication: &publication, qos, retain: true, subscription_ids: ids, share: None };
-    let delivered = sender.send(&delivery, &Copies::of(Arc::clone(message)), now_ms);
-    record(sender.conn, &delivery, delivered)
+    let delivered = send(&delivery, &Copies::of(Arc::clone(message)))?;
+    Some(record(conn, &delivery, delivered))
 }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use accounting::{Priority, Reservation};
+use accounting::Priority;
 use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, encode};
 
 use super::aliases::Aliases;
 use super::copies::Names;
-use super::sending::{Queued, Sending};
+use super::payload::Payload;
+use super::sending::Sending;
 use super::window::{Awaits, Unacknowledged, packet_id_of};
-use super::{Copies, Delivered, Delivery, DeliveryStage, GroupDelivery, SentMessage, is_expired};
-use crate::charge::{ALLOWANCE_BYTES, held_bytes};
-use crate::outbound::{Outbound, packet_bytes};
+use super::{Copies, Delivered, Delivery, DeliveryStage, SentMessage, SharedMessage, is_expired};
+use crate::charge::ALLOWANCE_BYTES;
+use crate::outbound::{Outbound, Request, packet_bytes};
 use crate::{Conn, Event, Metric};
 
 /// A client counts as keeping up while its deliveries have waited for less than this, and are smaller.
@@ -28,12 +29,13 @@ pub(super) struct Outgoing<'a> {
     pub retain: bool,
     pub dup: bool,
     pub packet_id: u16,
+    pub payload: Payload<'a>,
 }
 
 impl<'a> Outgoing<'a> {
-    fn of(delivery: &Delivery<'a>, packet_id: u16) -> Self {
+    pub fn of(delivery: &Delivery<'a>, packet_id: u16, payload: Payload<'a>) -> Self {
         let &Delivery { publication, qos, retain, subscription_ids, .. } = delivery;
-        Self { publication, subscription_ids, qos, retain, dup: false, packet_id }
+        Self { publication, subscription_ids, qos, retain, dup: false, packet_id, payload }
     }
 
     fn event(&self) -> Event<'_> {
@@ -76,69 +78,107 @@ impl<'a> Sender<'a> {
         if self.out.is_closing() {
             return Err(Metric::DroppedClosed);
         }
-        if delivery.qos != QoS::AtMostOnce {
-            return self.send_or_queue(delivery, copies, now_ms);
+        match self.try_send(delivery, copies, now_ms) {
+            Some(result) => result,
+            None if delivery.qos == QoS::AtMostOnce => self.send_urgently(delivery, copies, now_ms),
+            None => self.enqueue(delivery, copies),
         }
-        if !self.out.reserve(self.conn, packet_bytes(delivery.publication)) {
-            return self.overflow(delivery, copies);
-        }
-        let fits = self.append_publish(&Outgoing::of(delivery, 0), copies, now_ms);
-        fits.then_some(Delivered::Sent).ok_or(Metric::DroppedTooLarge)
     }
 
-    /// Lets a QoS 0 delivery wait for memory, within the limit of the outbox.
+    /// Sends the message if the window and the outbox have room. `None`: it has to wait.
+    #[inline(always)]
+    pub(super) fn try_send(
+        &mut self,
+        delivery: &Delivery<'_>,
+        copies: &Copies,
+        now_ms: u64,
+    ) -> Option<Result<Delivered, Metric>> {
+        let maximum = self.out.receive_maximum;
+        if delivery.qos != QoS::AtMostOnce && !self.out.sending().has_room_at_once(maximum) {
+            return None;
+        }
+        let payload = self.reserve(delivery, copies, Request::Deferrable)?;
+        Some(self.append_delivery(delivery, payload, copies, now_ms))
+    }
+
+    /// Sends a QoS 0 delivery that found no room at the first attempt. It cannot wait, so it gets the priority that a queued
+    /// message would get.
     #[cold]
-    fn overflow(&mut self, delivery: &Delivery<'_>, copies: &Copies) -> Result<Delivered, Metric> {
-        if self.out.is_full(self.conn) {
-            return Err(Metric::DroppedOutboxFull);
-        }
-        let charge = self.hold(delivery.publication, copies).ok_or(Metric::DroppedOutboxFull)?;
-        self.out.push_overflow(self.conn, Queued::new(delivery, copies, charge));
-        Ok(Delivered::Queued)
-    }
-
-    fn send_or_queue(
+    fn send_urgently(
         &mut self,
         delivery: &Delivery<'_>,
         copies: &Copies,
         now_ms: u64,
     ) -> Result<Delivered, Metric> {
-        let (publication, maximum) = (delivery.publication, self.out.receive_maximum);
-        if !self.out.sending().has_room_at_once(maximum)
-            || !self.out.reserve(self.conn, in_flight_bytes(publication, delivery.share))
-        {
-            if !self.out.sending().can_enqueue(publication.size_bytes(), self.conn.limits()) {
-                return Err(Metric::DroppedQueueFull);
-            }
-            let charge = self.hold(publication, copies).ok_or(Metric::DroppedQueueFull)?;
-            if self.out.sending().enqueue(Queued::new(delivery, copies, charge)) {
-                self.out.falls_behind(self.conn.context().service.monotonic_ms());
-            }
-            return Ok(Delivered::Queued);
+        let request = Request::Urgent(self.waiting_priority(delivery.publication));
+        let payload = self.reserve(delivery, copies, request).ok_or(Metric::DroppedOutboxFull)?;
+        self.out.add_urgent_bytes(self.conn, packet_bytes(delivery.publication));
+        self.append_delivery(delivery, payload, copies, now_ms)
+    }
+
+    #[inline(never)]
+    fn enqueue(&mut self, delivery: &Delivery<'_>, copies: &Copies) -> Result<Delivered, Metric> {
+        if !self.out.sending().queue.has_room(delivery.publication.size_bytes(), self.conn.limits()) {
+            return Err(Metric::DroppedQueueFull);
         }
-        let seq = self.out.sending().window.next_free();
-        if !self.append_publish(&Outgoing::of(delivery, packet_id_of(seq)), copies, now_ms) {
+        let shared = self.hold(delivery.publication, copies).ok_or(Metric::DroppedQueueFull)?;
+        let queue = &mut self.out.sending().queue;
+        queue.push(delivery, shared);
+        if queue.len() == 1 {
+            self.out.falls_behind(self.conn.context().service.monotonic_ms());
+        }
+        Ok(Delivered::Queued)
+    }
+
+    /// Appends a live delivery that has room, and puts it in flight.
+    #[inline(always)]
+    fn append_delivery(
+        &mut self,
+        delivery: &Delivery<'_>,
+        payload: Payload<'_>,
+        copies: &Copies,
+        now_ms: u64,
+    ) -> Result<Delivered, Metric> {
+        let &Delivery { publication, qos, share, .. } = delivery;
+        let seq = (qos != QoS::AtMostOnce).then(|| self.out.sending().window.next_free());
+        if !self.append_publish(&Outgoing::of(delivery, seq.map_or(0, packet_id_of), payload), copies, now_ms)
+        {
             return Err(Metric::DroppedTooLarge);
         }
-        let kept = keep(delivery.share, delivery.qos, || copies.owned(delivery.publication));
-        self.out.sending().window.push(seq, Awaits::first(delivery.qos), kept);
+        if let Some(seq) = seq {
+            let kept = share.map(|share| {
+                Box::new(Unacknowledged { share, qos, message: copies.owned(publication), sent: true })
+            });
+            self.out.sending().window.push(seq, Awaits::first(qos), kept);
+        }
         Ok(Delivered::Sent)
     }
 
     /// Charges a message that has to wait in this connection. `None`: the connection is above its share.
-    fn hold(&mut self, publication: &Publication<'_>, copies: &Copies) -> Option<Arc<Reservation>> {
-        let held_bytes = self.out.try_sending().map_or(0, Sending::held_bytes) + self.out.overflow_bytes();
+    fn hold(&mut self, publication: &Publication<'_>, copies: &Copies) -> Option<Arc<SharedMessage>> {
+        let priority = self.waiting_priority(publication);
+        // A refusal at low priority is what evicts the stalled clients that have exhausted it.
+        if priority == Priority::Normal
+            && let Some(shared) = self.out.hold(self.conn, publication, copies, Priority::Low)
+        {
+            return Some(shared);
+        }
+        self.out.hold(self.conn, publication, copies, priority)
+    }
+
+    /// The priority of a message that is dropped if it gets no memory.
+    fn waiting_priority(&self, publication: &Publication<'_>) -> Priority {
+        let held_bytes = self.out.try_sending().map_or(0, Sending::held_bytes) + self.out.urgent_bytes();
         // A client that only waits for memory is not to blame for it.
         let is_lagging = self.out.is_blocked() || (self.out.has_in_flight() && self.is_behind(held_bytes));
         let size_bytes = publication.size_bytes();
-        let priority = match is_lagging {
+        match is_lagging {
             false => Priority::High,
             true if held_bytes + size_bytes <= ALLOWANCE_BYTES.max(BURST_MESSAGES * size_bytes) => {
                 Priority::Normal
             }
             true => Priority::Low,
-        };
-        self.out.hold(self.conn, publication, copies, priority)
+        }
     }
 
     /// Whether the client has more to acknowledge than a burst explains.
@@ -151,44 +191,36 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends waiting deliveries as far as the window, the outbox and memory have room.
+    #[inline]
     pub fn send_queued(&mut self) {
-        let waits = self.out.overflow_bytes() > 0 || self.out.try_sending().is_some_and(Sending::has_queued);
-        if !waits || self.out.is_closing() {
-            return;
-        }
-        let (maximum, now_ms) = (self.out.receive_maximum, self.conn.context().service.clock_ms());
-        while let Some(queued) = self.out.pop_overflow(self.conn) {
-            self.append_queued(&queued, 0, now_ms);
-        }
-        while let Some(next) = self.out.try_sending().and_then(|sending| sending.next_queued(maximum)) {
-            let bytes = in_flight_bytes(&next.message.borrow(), next.share);
-            if !self.out.reserve(self.conn, bytes) {
-                return;
-            }
-            let Some((seq, queued)) = self.out.sending().dequeue(maximum) else { return };
-            if self.append_queued(&queued, packet_id_of(seq), now_ms) {
-                let kept = keep(queued.share, queued.qos, || queued.message.clone());
-                self.out.sending().window.push(seq, Awaits::first(queued.qos), kept);
-            }
+        if self.out.try_sending().is_some_and(Sending::has_queued) && !self.out.is_closing() {
+            self.drain_queue();
         }
     }
 
-    /// Returns false if the delivery is dropped instead.
-    fn append_queued(&mut self, queued: &Queued, packet_id: u16, now_ms: u64) -> bool {
-        let &Queued { ref message, ref subscription_ids, qos, retain, .. } = queued;
-        if is_expired(message.expires_at_ms, now_ms) {
-            self.report_dropped(message, Metric::DroppedExpired);
-            return false;
+    #[inline(never)]
+    fn drain_queue(&mut self) {
+        let maximum = self.out.receive_maximum;
+        let now_ms = self.conn.context().service.clock_ms();
+        while self.out.sending().window.has_room(maximum) {
+            let Some((shared, options)) = self.out.sending().queue.front() else { return };
+            let options = options.clone();
+            let message = shared.message.clone();
+            let copies = Copies::of_shared(shared.clone());
+            let publication = message.borrow();
+            let delivery = options.delivery(&publication);
+            let result = if is_expired(message.expires_at_ms, now_ms) {
+                Err(Metric::DroppedExpired)
+            } else {
+                let Some(payload) = self.reserve(&delivery, &copies, Request::Queued) else { return };
+                self.append_delivery(&delivery, payload, &copies, now_ms)
+            };
+            self.out.sending().queue.remove_front();
+            match result {
+                Ok(_) => self.conn.context().counters.add_publishes_sent(delivery.qos, 1),
+                Err(why) => self.report_dropped(&message, why),
+            }
         }
-        let publication = &message.borrow();
-        let outgoing = Outgoing { publication, subscription_ids, qos, retain, dup: false, packet_id };
-        let fits = self.append_publish(&outgoing, &Copies::default(), now_ms);
-        if fits {
-            self.conn.context().counters.add_publishes_sent(qos, 1);
-        } else {
-            self.report_dropped(message, Metric::DroppedTooLarge);
-        }
-        fits
     }
 
     /// Calls the function `append_publish`, and reports the packet to traces and delivery events.
@@ -295,7 +327,11 @@ fn append_publish(
             return false;
         }
     }
-    if copies.encode(out.publish_buffer(outgoing.retain), &publish, names).is_err() {
+    let encoded = match outgoing.payload {
+        Payload::Copied => copies.encode(out.publish_buffer(outgoing.retain), &publish, names),
+        Payload::Shared(shared) => out.append_shared(&publish, shared),
+    };
+    if encoded.is_err() {
         return false;
     }
     out.packets = out.packets.saturating_add(1);
@@ -305,18 +341,4 @@ fn append_publish(
         aliases.assign(publication.topic, alias);
     }
     true
-}
-
-/// The packet, and the copy that a shared subscription [keeps](keep) until the acknowledgement.
-#[inline]
-fn in_flight_bytes(publication: &Publication<'_>, share: Option<GroupDelivery>) -> usize {
-    packet_bytes(publication) + share.map_or(0, |_| held_bytes(publication))
-}
-
-fn keep(
-    share: Option<GroupDelivery>,
-    qos: QoS,
-    message: impl FnOnce() -> Arc<Message>,
-) -> Option<Box<Unacknowledged>> {
-    share.map(|share| Box::new(Unacknowledged { share, qos, message: message(), sent: true }))
 }

@@ -1,19 +1,18 @@
 //! The QoS 1 and 2 deliveries to one client: those in flight, and those queued for its window.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use accounting::Reservation;
 use mqtt::{Message, QoS, ReasonCode};
 use state::{DeliveryStep, QueueSeq};
 
+use super::JobTicket;
 use super::aliases::Aliases;
 use super::tracker::DeliveryTracker;
+use super::wait_queue::WaitQueue;
 use super::window::{Awaits, Unacknowledged, Window};
-use super::{Copies, Delivery, GroupDelivery, JobTicket};
+use crate::Service;
 use crate::outbound::Outbound;
 use crate::overhead::Counted;
-use crate::{Limits, Service};
 
 /// How much a client has not yet received or acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,7 +30,7 @@ impl Outstanding {
     pub(crate) fn of(out: &Outbound, service: &dyn Service) -> Self {
         let since_ms = out.cold.as_ref().and_then(|cold| cold.behind_since_ms);
         Self {
-            outbox_bytes: out.backlog_bytes() + out.overflow_bytes(),
+            outbox_bytes: out.backlog_bytes(),
             in_flight: out.try_sending().map_or(0, |sending| sending.window.open()),
             window: out.receive_maximum,
             queued: out.try_sending().map_or(0, |sending| sending.queue.len()),
@@ -50,29 +49,6 @@ pub struct Unsettled {
     pub qos: QoS,
     /// `None` for most deliveries that were sent.
     pub message: Option<Arc<Message>>,
-}
-
-/// A live delivery that waits for room.
-#[derive(Debug)]
-pub(crate) struct Queued {
-    pub message: Arc<Message>,
-    pub subscription_ids: Box<[u32]>,
-    pub share: Option<GroupDelivery>,
-    pub qos: QoS,
-    pub retain: bool,
-    _charge: Arc<Reservation>,
-}
-
-impl Queued {
-    pub(super) fn new(delivery: &Delivery<'_>, copies: &Copies, charge: Arc<Reservation>) -> Self {
-        let &Delivery { publication, qos, retain, subscription_ids, share } = delivery;
-        let (message, subscription_ids) = (copies.owned(publication), subscription_ids.into());
-        Self { message, subscription_ids, share, qos, retain, _charge: charge }
-    }
-
-    pub fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.message.size_bytes()
-    }
 }
 
 /// An acknowledgement by the client.
@@ -101,8 +77,7 @@ pub(super) enum Acked {
 #[derive(Debug, Default)]
 pub(crate) struct Sending {
     pub window: Window,
-    queue: VecDeque<Queued>,
-    queue_bytes: usize,
+    pub(super) queue: WaitQueue,
     pub(super) aliases: Option<Box<Aliases>>,
     pub tracker: Option<Box<DeliveryTracker>>,
     /// Queued deliveries that were skipped, and are not reported yet.
@@ -136,40 +111,11 @@ impl Sending {
 
     /// The messages in the queue, and those that are kept for delivery events.
     pub fn held_bytes(&self) -> usize {
-        self.queue_bytes + self.tracker.as_ref().map_or(0, |tracker| tracker.bytes())
+        self.queue.bytes() + self.tracker.as_ref().map_or(0, |tracker| tracker.bytes())
     }
 
-    pub fn queue_capacity(&self) -> usize {
-        self.queue.capacity()
-    }
-
-    /// Whether the limits of the queue allow one more message of this size.
-    pub(super) fn can_enqueue(&self, message_bytes: usize, limits: &Limits) -> bool {
-        let bytes = self.queue_bytes + size_of::<Queued>() + message_bytes;
-        self.queue.len() < limits.queue_max as usize
-            && (bytes <= limits.queue_max_bytes as usize || !self.has_queued())
-    }
-
-    /// Returns whether it is the only one.
-    pub(super) fn enqueue(&mut self, queued: Queued) -> bool {
-        self.queue_bytes += queued.size_bytes();
-        self.queue.push_back(queued);
-        self.queue.len() == 1
-    }
-
-    /// The delivery that [`Self::dequeue`] would take.
-    pub(super) fn next_queued(&self, maximum: u16) -> Option<&Queued> {
-        self.queue.front().filter(|_| self.window.has_room(maximum))
-    }
-
-    /// Takes the oldest queued delivery, and chooses its position, if the window has room.
-    pub(super) fn dequeue(&mut self, maximum: u16) -> Option<(QueueSeq, Queued)> {
-        if !self.window.has_room(maximum) {
-            return None;
-        }
-        let queued = self.queue.pop_front()?;
-        self.queue_bytes -= queued.size_bytes();
-        Some((self.window.next_free(), queued))
+    pub fn slot_bytes(&self) -> usize {
+        self.queue.allocated_bytes()
     }
 
     /// Advances a delivery, and adds to `steps` what the cluster has to record.
@@ -226,15 +172,20 @@ impl Sending {
     }
 
     pub(super) fn unsent(&self) -> Option<(usize, Arc<Message>)> {
-        let mut own = self.queue.iter().filter(|queued| queued.share.is_none());
-        let newest = own.next_back()?.message.clone();
-        Some((own.count() + 1, newest))
+        let own = self.queue.iter().filter(|(_, options)| options.share.is_none());
+        let (index, (newest, _)) = own.enumerate().last()?;
+        Some((index + 1, newest.message.clone()))
     }
 
     pub(super) fn take_unacknowledged(&mut self) -> Vec<Unacknowledged> {
-        self.queue_bytes = 0;
-        let queued = self.queue.drain(..).filter_map(|Queued { message, qos, share, .. }| {
-            Some(Unacknowledged { share: share?, qos, message, sent: false })
+        let queue = std::mem::take(&mut self.queue);
+        let queued = queue.iter().filter_map(|(shared, options)| {
+            Some(Unacknowledged {
+                share: options.share?,
+                qos: options.qos,
+                message: shared.message.clone(),
+                sent: false,
+            })
         });
         self.window.take_kept().chain(queued).collect()
     }
@@ -248,12 +199,15 @@ impl Sending {
             message: message.cloned(),
         });
         let skipped = usize::try_from(from.saturating_sub(window.next())).unwrap_or(usize::MAX);
-        let queued = (window.next()..).zip(queue).skip(skipped).map(|(position, queued)| Unsettled {
-            position,
-            sent: false,
-            qos: queued.qos,
-            message: Some(Arc::clone(&queued.message)),
-        });
+        let queued =
+            (window.next()..).zip(queue.iter()).skip(skipped).map(|(position, (shared, options))| {
+                Unsettled {
+                    position,
+                    sent: false,
+                    qos: options.qos,
+                    message: Some(Arc::clone(&shared.message)),
+                }
+            });
         sent.chain(queued)
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use accounting::Reservation;
 use mqtt::{Message, QoS};
+
+use super::SharedMessage;
 
 /// Bookkeeping per tracked message, bytes.
 const OVERHEAD_BYTES: usize = size_of::<Message>() + size_of::<SentMessage>();
@@ -54,7 +55,7 @@ impl SentMessage {
 }
 
 /// A message with the charge for its memory.
-pub(crate) type Tracked = (SentMessage, Arc<Reservation>);
+pub(crate) type Tracked = (SentMessage, Arc<SharedMessage>);
 
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryTracker {

@@ -3,17 +3,16 @@
 //! A delivery calls [`Outbound::reserve`] before it is encoded. [`Outbound::settle`] corrects the reservation to what is
 //! really allocated whenever no write is pending.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use accounting::{Category, Priority, Reservation};
+use accounting::{Category, Priority};
 use mqtt::Publication;
 use state::limits::LOAD_BYTES;
 use util::batch::is_wide_batch;
 
-use super::Outbound;
-use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES, held_bytes};
-use crate::deliver::{Queued, Sending};
+use super::{Chain, Outbound};
+use crate::charge::{ALLOWANCE_BYTES, Charge, Checked, EVICTABLE_BYTES, SMALL_DELIVERY_BYTES, held_bytes};
+use crate::deliver::{Sending, SharedMessage};
 use crate::overhead::Counted;
 use crate::status::WriteState;
 use crate::{Conn, Copies, pool};
@@ -22,22 +21,29 @@ use crate::{Conn, Copies, pool};
 pub(crate) const HEADER_BYTES: usize = 16;
 /// Behind a full socket, deliveries that can wait at their source are buffered only up to this.
 const CONGESTED_BYTES: usize = 64 << 10;
-/// A larger delivery gets no allowance in a batch for many connections, whose allowances would add up.
-const WIDE_BATCH_DELIVERY_BYTES: usize = 2 << 10;
 /// The first read from the store. The size doubles with each read, and halves when the socket is full.
 const LOAD_MIN_BYTES: usize = 64 << 10;
 /// Unacknowledged messages are charged in steps, so that few acknowledgements write to the account.
 const KEPT_STEP_BYTES: usize = 4 << 10;
 
+/// What happens to a delivery that gets no room in the outbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// The delivery waits at its source or in the connection's queue, or asks again as `Urgent`.
+    Deferrable,
+    /// The delivery stays in the connection's queue, where its message is charged already.
+    Queued,
+    /// The delivery is dropped.
+    Urgent(Priority),
+}
+
 /// Exists only for a connection that has exceeded its allowance, or whose socket was full.
 #[derive(Debug)]
 pub(crate) struct OutboundMemory {
     charge: Charge,
-    /// QoS 0 deliveries that found no memory in the outbox. Unlike encoded packets, they share their message with other
-    /// connections. Nothing overtakes them.
-    overflow: VecDeque<Queued>,
-    overflow_bytes: usize,
-    /// The largest backlog that deliveries were granted since the outbox was empty. The rest is control packets.
+    /// What [`Request::Urgent`] was granted since the outbox was empty.
+    urgent_bytes: usize,
+    /// The most that deliveries were granted since the outbox was empty, without shared payloads. The rest is control packets.
     granted_bytes: usize,
     /// Reserved for the messages that are being read from the store; 0: no read is under way.
     loading_bytes: usize,
@@ -54,14 +60,8 @@ pub(crate) struct OutboundMemory {
 impl OutboundMemory {
     fn is_idle(&self) -> bool {
         self.charge.reservation.bytes() == 0
-            && self.overflow.is_empty()
             && self.loading_bytes == 0
             && !(self.is_refused || self.needs_wake)
-    }
-
-    /// The QoS 0 deliveries that were never sent.
-    pub fn overflow(&self) -> impl Iterator<Item = &Queued> {
-        self.overflow.iter()
     }
 }
 
@@ -83,8 +83,7 @@ impl Outbound {
         self.cold().memory.get_or_insert_with(|| {
             Box::new(OutboundMemory {
                 charge: Charge::new(conn, Category::Outbound),
-                overflow: VecDeque::new(),
-                overflow_bytes: 0,
+                urgent_bytes: 0,
                 granted_bytes: 0,
                 loading_bytes: 0,
                 load_limit_bytes: LOAD_MIN_BYTES,
@@ -119,31 +118,47 @@ impl Outbound {
         self.backlog_bytes() + self.kept_bytes()
     }
 
-    /// The slots of the queues. Their messages are charged by [`Self::hold`].
+    /// The backlog without shared payloads.
+    fn copied_bytes(&self) -> usize {
+        self.backlog_bytes() - self.chain().map_or(0, Chain::payload_bytes)
+    }
+
+    /// The memory of the queue and the chain. Their messages are charged by [`Self::share`].
     fn slot_bytes(&self) -> usize {
-        let slots = self.try_sending().map_or(0, Sending::queue_capacity)
-            + self.memory().map_or(0, |memory| memory.overflow.capacity());
-        slots * size_of::<Queued>()
+        self.try_sending().map_or(0, Sending::slot_bytes) + self.chain().map_or(0, Chain::allocated_bytes)
     }
 
     fn used_bytes(&self) -> usize {
-        self.head() + self.pending_bytes() + self.slot_bytes()
+        let deferred_bytes = self.try_receiving().map_or(0, |receiving| receiving.deferred.len());
+        self.buf.len() + deferred_bytes + self.kept_bytes() + self.slot_bytes()
+    }
+
+    /// How much the reservation has to grow for `more_bytes`.
+    fn missing_bytes(&self, more_bytes: usize) -> u64 {
+        let reserved = self.memory().map_or(0, |memory| memory.charge.reservation.bytes());
+        ((self.used_bytes() + more_bytes) as u64).saturating_sub(reserved)
+    }
+
+    /// Whether an avoidable copy of this size is reserved already, or fits into the spare memory.
+    pub fn can_spare(&self, conn: &Conn, bytes: usize) -> bool {
+        let missing = self.missing_bytes(bytes);
+        missing == 0 || missing <= conn.context().spare_buffer_bytes()
     }
 
     #[inline]
-    fn is_within_allowance(&self, more_bytes: usize) -> bool {
+    pub fn is_within_allowance(&self, more_bytes: usize) -> bool {
         self.pending_bytes() + more_bytes <= ALLOWANCE_BYTES
             && !self.is_blocked()
-            && (more_bytes <= WIDE_BATCH_DELIVERY_BYTES || !is_wide_batch())
+            && (more_bytes <= SMALL_DELIVERY_BYTES || !is_wide_batch())
     }
 
     /// Whether the outbox has reached the connection's own limit.
     #[inline]
     pub fn is_full(&self, conn: &Conn) -> bool {
-        self.backlog_bytes() + self.overflow_bytes() >= conn.limits().outbox_max_bytes as usize
+        self.backlog_bytes() >= conn.limits().outbox_max_bytes as usize
     }
 
-    fn priority(&self, conn: &Conn, more_bytes: usize) -> Priority {
+    pub fn priority(&self, conn: &Conn, more_bytes: usize) -> Priority {
         let is_lagging = if self.is_blocked() {
             self.pending_bytes() + more_bytes > ALLOWANCE_BYTES
         } else {
@@ -154,40 +169,47 @@ impl Outbound {
         if is_lagging { Priority::Low } else { Priority::Normal }
     }
 
-    /// Makes room for a delivery. If there is none, the connection is woken when there may be.
+    /// Makes room in an outbox that is not [full](Self::is_full). If there is none, the connection is woken when there may be.
     #[inline]
-    pub fn reserve(&mut self, conn: &Conn, bytes: usize) -> bool {
-        self.overflow_bytes() == 0 && self.reserve_next(conn, bytes)
+    pub fn reserve(&mut self, conn: &Conn, bytes: usize, request: Request) -> bool {
+        self.is_within_allowance(bytes) || self.reserve_beyond_allowance(conn, bytes, request)
     }
 
-    #[inline]
-    fn reserve_next(&mut self, conn: &Conn, bytes: usize) -> bool {
-        self.backlog_bytes() < conn.limits().outbox_max_bytes as usize
-            && (self.is_within_allowance(bytes) || self.grow(conn, bytes))
+    #[inline(never)]
+    fn reserve_beyond_allowance(&mut self, conn: &Conn, bytes: usize, request: Request) -> bool {
+        let missing = self.missing_bytes(bytes);
+        if missing > 0 && !self.grow(conn, bytes, missing, request) {
+            self.refuse(conn);
+            return false;
+        }
+        let copied_bytes = self.copied_bytes() + bytes;
+        let memory = self.open_memory(conn);
+        memory.granted_bytes = memory.granted_bytes.max(copied_bytes);
+        true
     }
 
-    fn grow(&mut self, conn: &Conn, bytes: usize) -> bool {
-        let (needed, backlog) = (self.used_bytes() + bytes, self.backlog_bytes() + bytes);
-        let (priority, is_blocked) = (self.priority(conn, bytes), self.is_blocked());
+    fn grow(&mut self, conn: &Conn, bytes: usize, missing: u64, request: Request) -> bool {
+        let spare = conn.context().spare_buffer_bytes();
+        let priority = match request {
+            Request::Urgent(priority) => priority,
+            _ if missing > spare && self.yields(conn, bytes) => return false,
+            _ => self.priority(conn, bytes),
+        };
+        let is_blocked = self.is_blocked();
         // The overdraft is for a client that nothing else would unblock.
         let may_overdraw = self.pending_bytes() == 0;
-        let memory = self.open_memory(conn);
-        let reservation = &mut memory.charge.reservation;
-        let missing = (needed as u64).saturating_sub(reservation.bytes());
+        let reservation = &mut self.open_memory(conn).charge.reservation;
         // Doubling keeps the account out of most appends of a turn. `settle` would undo it behind a full socket.
-        let doubles = !is_blocked
-            && (1..reservation.bytes()).contains(&missing)
-            && reservation.bytes() <= reservation.room_at(Priority::Low);
+        let doubles = !is_blocked && (missing..=spare).contains(&reservation.bytes());
         let step = if doubles { reservation.bytes() } else { missing };
-        let is_granted = missing == 0
-            || reservation.try_grow_at(priority, step).is_ok()
-            || (may_overdraw && reservation.overdraw(missing).is_ok());
-        if is_granted {
-            memory.granted_bytes = memory.granted_bytes.max(backlog);
-        } else {
-            self.refuse(conn);
-        }
-        is_granted
+        reservation.try_grow_at(priority, step).is_ok()
+            || (may_overdraw && reservation.overdraw(missing).is_ok())
+    }
+
+    /// Whether a delivery that can wait gets only spare memory: the client lags, and has enough to read meanwhile. With
+    /// nothing in flight it does not yield, or QoS 0 traffic would starve it.
+    fn yields(&self, conn: &Conn, bytes: usize) -> bool {
+        self.has_in_flight() && self.priority(conn, bytes) == Priority::Low
     }
 
     /// Whether a delivery of unknown size is worth trying. If not, the connection is woken when it may be.
@@ -195,20 +217,24 @@ impl Outbound {
         if self.is_full(conn) || self.memory().is_some_and(|memory| memory.is_refused) {
             return false;
         }
-        if self.is_within_allowance(0) {
-            return self.overflow_bytes() == 0;
+        if self.is_within_allowance(0) || self.missing_bytes(1) == 0 {
+            return true;
         }
-        let (used, priority) = (self.used_bytes() as u64, self.priority(conn, 0));
-        let reservation = &self.open_memory(conn).charge.reservation;
-        if used >= reservation.bytes() && reservation.room_at(priority) == 0 {
+        let room = if self.yields(conn, 0) {
+            conn.context().spare_buffer_bytes()
+        } else {
+            let priority = self.priority(conn, 0);
+            self.open_memory(conn).charge.reservation.room_at(priority)
+        };
+        if room == 0 {
             self.refuse(conn);
-            return false;
         }
-        self.overflow_bytes() == 0
+        room > 0
     }
 
+    /// Arranges the wake-up for a delivery that has to wait for memory.
     #[cold]
-    fn refuse(&mut self, conn: &Conn) {
+    pub fn refuse(&mut self, conn: &Conn) {
         // A full socket reports when it has drained. Otherwise there may be no event, so a timer has to retry.
         let needs_timer = !self.is_blocked();
         self.cold().wants_more = true;
@@ -217,48 +243,43 @@ impl Outbound {
         memory.needs_wake |= needs_timer && memory.charge.request_retry();
     }
 
-    /// Charges a message that the connection keeps a reference to. The first connection pays for all that share `copies`,
-    /// until the last has dropped the charge. `None`: there is no room.
+    /// Admits a reference to a message, and charges the message unless another connection has. `None`: there is no room.
+    pub fn share<'c>(
+        &mut self,
+        conn: &Conn,
+        publication: &Publication<'_>,
+        copies: &'c Copies,
+        priority: Priority,
+    ) -> Option<&'c Arc<SharedMessage>> {
+        if let Some(shared) = copies.shared(conn.context()) {
+            // Otherwise lagging clients could pin what others were granted at a higher priority.
+            let has_room =
+                priority != Priority::Low || self.open_memory(conn).charge.reservation.room_at(priority) > 0;
+            return has_room.then_some(shared);
+        }
+        let mut charge = self.open_memory(conn).charge.reservation.sibling();
+        charge.try_grow_at(priority, held_bytes(publication) as u64).ok()?;
+        Some(copies.share(publication, charge, conn.context()))
+    }
+
+    /// As [`Self::share`], for a reference outside the outbox, which is charged and watched even if the socket is not full.
     pub fn hold(
         &mut self,
         conn: &Conn,
         publication: &Publication<'_>,
         copies: &Copies,
         priority: Priority,
-    ) -> Option<Arc<Reservation>> {
-        let own = &self.open_memory(conn).charge.reservation;
-        if let Some(charge) = copies.charge.get() {
-            return (priority != Priority::Low || own.room_at(priority) > 0).then(|| charge.clone());
-        }
-        let mut charge = own.sibling();
-        charge.try_grow_at(priority, held_bytes(publication) as u64).ok()?;
-        Some(copies.charge.get_or_init(|| Arc::new(charge)).clone())
+    ) -> Option<Arc<SharedMessage>> {
+        self.open_memory(conn);
+        self.share(conn, publication, copies, priority).cloned()
     }
 
-    #[inline]
-    pub fn overflow_bytes(&self) -> usize {
-        self.memory().map_or(0, |memory| memory.overflow_bytes)
+    pub fn urgent_bytes(&self) -> usize {
+        self.memory().map_or(0, |memory| memory.urgent_bytes)
     }
 
-    pub fn push_overflow(&mut self, conn: &Conn, queued: Queued) {
-        let memory = self.open_memory(conn);
-        memory.overflow_bytes += queued.size_bytes();
-        memory.overflow.push_back(queued);
-    }
-
-    /// Takes the oldest waiting QoS 0 delivery, if there is room for it now.
-    pub fn pop_overflow(&mut self, conn: &Conn) -> Option<Queued> {
-        let bytes = packet_bytes(&self.memory()?.overflow.front()?.message.borrow());
-        if !self.reserve_next(conn, bytes) {
-            return None;
-        }
-        let memory = self.memory_mut()?;
-        let queued = memory.overflow.pop_front()?;
-        memory.overflow_bytes -= queued.size_bytes();
-        if memory.overflow.is_empty() {
-            memory.overflow = VecDeque::new();
-        }
-        Some(queued)
+    pub fn add_urgent_bytes(&mut self, conn: &Conn, bytes: usize) {
+        self.open_memory(conn).urgent_bytes += bytes;
     }
 
     /// How many bytes to read from the store. `None`: a read is under way.
@@ -276,7 +297,7 @@ impl Outbound {
         if self.open_memory(conn).loading_bytes > 0 {
             return false;
         }
-        if !self.reserve(conn, bytes) {
+        if self.is_full(conn) || !self.reserve(conn, bytes, Request::Deferrable) {
             self.cold().wants_more = true;
             return false;
         }
@@ -310,15 +331,22 @@ impl Outbound {
         }
     }
 
-    /// The socket is full, so the rest stays for an unknown time. No WebSocket frame may be open.
+    /// The socket is full, so the rest stays for an unknown time.
     pub fn keep_unwritten(&mut self, conn: &Conn) {
+        self.seal();
+        let cold = self.cold();
+        cold.is_slow = true;
+        if let Some(chain) = &mut cold.chain {
+            chain.shrink();
+        }
+        let len = self.buf.len() - self.head();
         // A buffer from the pool may be far larger than its contents.
-        let is_oversized = self.buf.capacity() > 2 * self.len();
+        let is_oversized = self.buf.capacity() > 2 * len;
         // Grants are for the contents but the charge is for the capacity, which must not eat into what others are left.
-        let has_costly_slack = self.buf.capacity() > self.len() + self.len() / 4
+        let has_costly_slack = self.buf.capacity() > len + len / 4
             && self.open_memory(conn).charge.reservation.room_at(Priority::Low) < self.buf.capacity() as u64;
         if is_oversized || has_costly_slack {
-            let rest = self.front().to_vec();
+            let rest = self.buf[self.head()..].to_vec();
             pool::give(std::mem::replace(&mut self.buf, rest));
             self.set_head(0);
         }
@@ -331,14 +359,14 @@ impl Outbound {
     pub fn has_excess_answers(&self) -> bool {
         self.memory().is_some_and(|memory| {
             self.is_blocked()
-                && self.backlog_bytes() > memory.granted_bytes + 2 * ALLOWANCE_BYTES
+                && self.copied_bytes() > memory.granted_bytes + 2 * ALLOWANCE_BYTES
                 && memory.charge.reservation.room_at(Priority::Low) == 0
         })
     }
 
     /// The memory that only the client can release.
     fn pinned_bytes(&self) -> usize {
-        let held = self.try_sending().map_or(0, Sending::held_bytes) + self.overflow_bytes();
+        let held = self.try_sending().map_or(0, Sending::held_bytes);
         if self.is_blocked() || self.has_in_flight() { self.pending_bytes() + held } else { 0 }
     }
 
@@ -359,6 +387,9 @@ impl Outbound {
         let (is_drained, is_pinned) = (self.pending_bytes() == 0, self.pinned_bytes() > EVICTABLE_BYTES);
         let Some(memory) = self.memory_mut() else { return false };
         if is_at_rest {
+            if !is_blocked {
+                memory.urgent_bytes = 0;
+            }
             memory.charge.reservation.resize((allocated + memory.loading_bytes) as u64);
             if is_drained && memory.loading_bytes == 0 {
                 memory.charge.reservation.repay();

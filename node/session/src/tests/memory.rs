@@ -13,13 +13,17 @@ use crate::{
 };
 
 /// The budget of buffers.
-const BUDGET: u64 = 4_000_000;
+pub(super) const BUDGET: u64 = 4_000_000;
 const LARGE: usize = 100_000;
 const STALL_TIMEOUT_MS: u64 = 30_000;
 
 /// Anonymous clients of one node.
-fn clients(count: usize, persistent: bool) -> Vec<Harness> {
-    let Harness { service, context, .. } = Harness::new(Limits::default());
+pub(super) fn clients(count: usize, persistent: bool) -> Vec<Harness> {
+    clients_with(count, persistent, Limits::default())
+}
+
+pub(super) fn clients_with(count: usize, persistent: bool, limits: Limits) -> Vec<Harness> {
+    let Harness { service, context, .. } = Harness::new(limits);
     context.memory.set_limit(4 * BUDGET);
     service.persistent.store(persistent, Ordering::Relaxed);
     let connected = |n: usize| {
@@ -36,23 +40,23 @@ fn clients(count: usize, persistent: bool) -> Vec<Harness> {
     (0..count).map(connected).collect()
 }
 
-fn stall(h: &Harness) {
+pub(super) fn stall(h: &Harness) {
     h.transport.room.store(0, Ordering::Relaxed);
 }
 
-fn buffered(h: &Harness) -> u64 {
+pub(super) fn buffered(h: &Harness) -> u64 {
     h.context.memory.usage().of_class(Class::Buffer)
 }
 
 /// Takes the whole budget of buffers, and the overdraft of a category.
-fn exhaust(h: &Harness, category: Category) -> Reservation {
+pub(super) fn exhaust(h: &Harness, category: Category) -> Reservation {
     let mut all = h.context.memory.reservation(category, &Owner::Node);
     all.overdraw(BUDGET).expect("the overdraft is free");
     all
 }
 
 /// Acts as the front end until `until_ms`: attends after wake-ups, and checks only when asked to. Returns the last flow.
-fn run(h: &mut Harness, until_ms: u64) -> Flow {
+pub(super) fn run(h: &mut Harness, until_ms: u64) -> Flow {
     let (mut flow, mut check_ms) = (Flow::Open, h.inbound.must_check().then_some(h.now_ms));
     loop {
         if h.transport.wakes.swap(0, Ordering::Relaxed) > 0 {
@@ -72,7 +76,7 @@ fn run(h: &mut Harness, until_ms: u64) -> Flow {
     }
 }
 
-fn fan_out(to: &[Harness], payload: &[u8], qos: QoS) -> Vec<Delivered> {
+pub(super) fn fan_out(to: &[Harness], payload: &[u8], qos: QoS) -> Vec<Delivered> {
     let (publication, copies) = (publication("t", payload, qos, 0), Copies::default());
     let delivery =
         Delivery { publication: &publication, qos, retain: false, subscription_ids: &[], share: None };
@@ -101,10 +105,14 @@ fn stalled_subscribers_stay_within_the_budget_and_spare_one_that_keeps_up() {
 #[test]
 fn a_fan_out_beyond_the_budget_reaches_everyone_in_order() {
     let mut all = clients(60, false);
-    let delivered = fan_out(&all, &vec![b'x'; LARGE], QoS::AtMostOnce);
-    assert!(delivered.contains(&Delivered::Queued) && !delivered.contains(&Delivered::Dropped));
-    assert!(buffered(&all[0]) < 2 * LARGE as u64, "the waiting deliveries share the message");
-    assert!(!fan_out(&all, b"next", QoS::AtLeastOnce).contains(&Delivered::Dropped));
+    batch_writes(|| {
+        assert!(!fan_out(&all, &vec![b'x'; LARGE], QoS::AtMostOnce).contains(&Delivered::Dropped));
+        assert!(
+            buffered(&all[0]) < 3 * LARGE as u64,
+            "the first client gets a copy, and the others share one"
+        );
+        assert!(!fan_out(&all, b"next", QoS::AtLeastOnce).contains(&Delivered::Dropped));
+    });
     for h in &mut all {
         run(h, 1_000);
         assert_eq!(h.take()[1..], ["PUBLISH t next q1 id 1"]);
@@ -240,7 +248,7 @@ fn a_stalled_client_with_a_full_outbox_yields_to_a_lagging_one_that_holds_nothin
     let mut lagging = all[0].context.memory.reservation(Category::Outbound, &Owner::Node);
     lagging.resize(BUDGET / 2);
     all[2].deliver("t", b"fills the socket", QoS::AtMostOnce, 0);
-    assert_eq!(all[2].deliver("t", &vec![b'x'; LARGE], QoS::AtMostOnce, 0), Delivered::Queued);
+    assert_eq!(all[2].deliver("t", &vec![b'x'; LARGE], QoS::AtMostOnce, 0), Delivered::Sent);
     let flows: Vec<_> = all.iter_mut().map(|h| run(h, 2 * STALL_TIMEOUT_MS)).collect();
     assert_eq!(flows, [Flow::Over, Flow::Open, Flow::Open]);
 }
@@ -301,7 +309,7 @@ fn a_client_that_does_not_read_its_answers_is_paused_early_when_memory_is_short(
 fn the_allowances_of_a_wide_fan_out_do_not_add_up() {
     let (all, payload) = (clients(2 * util::batch::DELEGATE_AT, false), [0; ALLOWANCE_BYTES / 2]);
     batch_writes(|| {
-        fan_out(&all, &payload, QoS::AtMostOnce);
+        all.iter().for_each(|h| _ = h.deliver("t", &payload, QoS::AtMostOnce, 0));
         assert!(buffered(&all[0]) >= (all.len() / 2 * payload.len()) as u64);
     });
     assert_eq!(buffered(&all[0]), 0);

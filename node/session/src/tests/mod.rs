@@ -10,6 +10,7 @@ mod overload;
 mod publishing;
 mod reading;
 mod retained;
+mod sharing;
 mod tracing;
 mod traffic;
 mod writing;
