@@ -340,9 +340,8 @@ fn small_devices_get_records_as_small_as_they_ask_for() {
     }
 }
 
-#[test]
-fn a_listener_may_send_small_records_to_all_clients() {
-    let encrypted = start_with_records_of(1024, Limits::default(), 1);
+/// The longest record that a client receives when a message of 10,000 bytes comes back to it.
+fn longest_record_of_an_echo(encrypted: &Encrypted) -> usize {
     let stream = TcpStream::connect(encrypted.running.address).expect("listens");
     stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a time-out");
     let address = encrypted.running.address.ip().into();
@@ -356,6 +355,22 @@ fn a_listener_may_send_small_records_to_all_clients() {
     client.flush().expect("reads");
     let mut answers = [0; 10_000];
     client.read_exact(&mut answers).expect("the message comes back");
-    let longest = longest_record(&client.sock.received);
+    longest_record(&client.sock.received)
+}
+
+#[test]
+fn a_listener_may_send_small_records_to_all_clients() {
+    let longest = longest_record_of_an_echo(&start_with_records_of(1024, Limits::default(), 1));
     assert!((1024..=1024 + EXPANSION).contains(&longest), "{longest}");
+}
+
+#[test]
+fn little_is_encrypted_ahead_of_the_socket_without_spare_memory() {
+    for (used_bytes, record_bytes) in [(0, 10_000), (64 << 20, 4096)] {
+        let encrypted = start(Limits::default(), 1);
+        encrypted.running.context.memory.set_limit(1 << 30);
+        encrypted.running.context.memory.set(accounting::Category::Replays, used_bytes);
+        let longest = longest_record_of_an_echo(&encrypted);
+        assert!((record_bytes..record_bytes + 100).contains(&longest), "{longest}");
+    }
 }

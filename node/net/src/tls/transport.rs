@@ -19,6 +19,8 @@ use crate::tcp::TcpTransport;
 
 /// Encrypted bytes that may wait for a client to read. What is beyond waits in its outbox.
 const CIPHERTEXT_MAX_BYTES: usize = 64 << 10;
+/// The same while the node has no spare memory. Ciphertext cannot be shared, and a full socket leaves it behind.
+const CIPHERTEXT_MIN_BYTES: usize = 4 << 10;
 
 /// Any thread may write. Records must be sent in the order in which they are encrypted, so they are encrypted under a
 /// lock, and one thread at a time sends them.
@@ -189,8 +191,12 @@ impl Transport for TlsTransport {
         // What is left goes first. This also limits how many encrypted bytes the connection holds.
         self.send(&mut state)?;
         // While another thread sends, no event would say when there is room again.
-        let room = if state.writing { usize::MAX } else { CIPHERTEXT_MAX_BYTES };
-        let taken = bytes.len().min(room);
+        let taken = if state.writing || bytes.len() <= CIPHERTEXT_MIN_BYTES {
+            bytes.len()
+        } else {
+            let spare = self.context().spare_buffer_bytes();
+            bytes.len().min(spare.clamp(CIPHERTEXT_MIN_BYTES as u64, CIPHERTEXT_MAX_BYTES as u64) as usize)
+        };
         state.session.encrypt(&bytes[..taken]).map_err(io::Error::other)?;
         match self.send(&mut state) {
             Err(e) if e.kind() != io::ErrorKind::WouldBlock => Err(e),
