@@ -17,7 +17,7 @@ use session::{Cause, Context, Flow, LookaheadCause, Metric, WriteBatch, flush_wr
 use util::env::{self, Instant};
 use util::workers::Workers;
 
-use super::deferred::{Deferred, Work};
+use super::deferred::{Deferral, Deferred, Work};
 use super::faults::Faults;
 use super::half_open::HalfOpen;
 use super::listener::{Listener, ListenerOptions};
@@ -337,7 +337,7 @@ impl Loop {
     /// Defers the work of a connection that cannot be hurried. One that has hung up goes first.
     fn defers(&mut self, token: Token, work: Work) -> bool {
         let slot = slot_of(&self.slots, token).filter(|slot| !slot.hung_up && slot.conn.is_bulk_reader());
-        slot.inspect(|slot| self.deferred.push(slot.conn.owner(), token, work)).is_some()
+        slot.inspect(|slot| self.deferred.push(slot.conn.owner(), Deferral::Postponed, token, work)).is_some()
     }
 
     fn serve(&mut self, token: Token, is_hurried: bool) {
@@ -507,7 +507,8 @@ impl Loop {
             // It has no owner yet.
             self.resumed.push(token);
         } else {
-            self.deferred.push(slot.conn.owner(), token, Work::Read);
+            let why = if slot.inbound.is_hurried() { Deferral::Postponed } else { Deferral::Backlogged };
+            self.deferred.push(slot.conn.owner(), why, token, Work::Read);
         }
     }
 
