@@ -5,6 +5,7 @@
 
 mod category;
 mod fair_queue;
+mod gate;
 mod memory;
 mod owner;
 mod reservation;
@@ -14,10 +15,11 @@ mod waits;
 
 pub use category::{Category, Class};
 pub use fair_queue::FairQueue;
+pub use gate::{Gate, Permit};
 pub use memory::{MemoryAccount, MemoryUsage, held_within_tenant, share_of};
 pub use owner::{Owner, Requester};
 pub use reservation::{Exhausted, Priority, Reservation};
-pub use scheduler::{Lane, ReadScheduler, ReadSlot};
+pub use scheduler::{Lane, ReadScheduler};
 pub use share::{Subdivision, equal_share, room_with_overdraft, water_level};
 pub use waits::{Resource, Throttled, Wait, Waits};
 

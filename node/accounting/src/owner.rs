@@ -12,7 +12,7 @@ pub enum Owner {
     User(Arc<str>),
     /// An anonymous client, by its client ID.
     Client(Arc<str>),
-    /// The publishes of an API key, by its name. The name is global if they go to a tenant.
+    /// The requests of an API key, by its name. The name is global if the key or its publish belongs to a tenant.
     ApiKey(Arc<str>),
     /// All owners within a tenant. See [`Owner::outermost`].
     Tenant(Arc<str>),
@@ -76,6 +76,12 @@ impl Requester {
 impl From<Owner> for Requester {
     fn from(owner: Owner) -> Self {
         Self { owner, client: None }
+    }
+}
+
+impl From<&Owner> for Requester {
+    fn from(owner: &Owner) -> Self {
+        owner.clone().into()
     }
 }
 

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-
-use crate::{FairQueue, Owner, Reservation};
+use crate::{Gate, Permit, Requester, Reservation, Resource, Waits};
 
 /// Concurrent reads. Each takes a blocking thread. Indexed reads mostly wait for the disk, and scans use a core each.
 const INDEXED_SLOTS: usize = 6;
@@ -22,51 +19,29 @@ pub enum Lane {
     Scan,
 }
 
-/// Grants the slots of each [`Lane`] round robin between owners, and in FIFO order within an owner.
+/// Grants the slots of each [`Lane`] fairly. A read is bounded, so all reads count the same.
 #[derive(Debug)]
 pub struct ReadScheduler {
-    indexed: Arc<Mutex<Queue>>,
-    scans: Arc<Mutex<Queue>>,
-}
-
-#[derive(Debug, Default)]
-struct Queue {
-    /// Zero while any read waits.
-    free_slots: usize,
-    waiters: FairQueue<oneshot::Sender<ReadSlot>>,
-}
-
-/// Permission for one read. Dropping it starts the next.
-#[derive(Debug)]
-#[must_use = "the slot is released when it is dropped"]
-pub struct ReadSlot(Option<Arc<Mutex<Queue>>>);
-
-impl Default for ReadScheduler {
-    fn default() -> Self {
-        let queue = |free_slots| Arc::new(Mutex::new(Queue { free_slots, ..Queue::default() }));
-        Self { indexed: queue(INDEXED_SLOTS), scans: queue(SCAN_SLOTS) }
-    }
+    indexed: Arc<Gate>,
+    scans: Arc<Gate>,
 }
 
 impl ReadScheduler {
     /// Concurrent reads in all lanes.
     pub const SLOTS: usize = INDEXED_SLOTS + SCAN_SLOTS;
 
-    /// Waits for the owner's turn. Cancel safe, but a future that is kept without being polled may occupy a slot.
-    pub async fn acquire(&self, owner: &Owner, lane: Lane) -> ReadSlot {
-        let shared = match lane {
+    pub fn new(waits: &Arc<Waits>) -> Self {
+        let gate = |slots: usize| Gate::new(slots as u64, Resource::StoreRead, waits);
+        Self { indexed: gate(INDEXED_SLOTS), scans: gate(SCAN_SLOTS) }
+    }
+
+    /// Waits for a slot. See [`Gate::acquire`].
+    pub async fn acquire(&self, requester: &Requester, lane: Lane) -> Permit {
+        let gate = match lane {
             Lane::Indexed => &self.indexed,
             Lane::Scan => &self.scans,
         };
-        let granted = {
-            let mut queue = shared.lock();
-            if queue.free_slots > 0 {
-                queue.free_slots -= 1;
-                return ReadSlot(Some(shared.clone()));
-            }
-            queue.push(owner)
-        };
-        granted.await.expect("a waiter leaves the queue only with a slot")
+        gate.acquire(requester, 1, 1).await
     }
 
     /// As [`Self::acquire`], and grows the empty reservation `page` to `max_bytes`, or less if memory is short.
@@ -75,18 +50,18 @@ impl ReadScheduler {
     /// subscribers can hold all buffers until they are evicted, so an owner that holds none gets a small page regardless.
     pub async fn acquire_with_memory(
         &self,
-        owner: &Owner,
+        requester: &Requester,
         lane: Lane,
         page: &mut Reservation,
         max_bytes: u64,
-    ) -> ReadSlot {
+    ) -> Permit {
         let min_bytes = PAGE_MIN_BYTES.min(max_bytes);
-        let mut slot = self.acquire(owner, lane).await;
+        let mut slot = self.acquire(requester, lane).await;
         let mut has_room = page.try_grow(min_bytes).is_ok();
         while !has_room && !page.is_starved() {
             drop(slot);
             page.grow(min_bytes).await;
-            slot = self.acquire(owner, lane).await;
+            slot = self.acquire(requester, lane).await;
             // Thousands of waiters fit with the minimum, but the reads ahead may each have kept a far larger record.
             page.resize(0);
             has_room = page.room() > 0 || page.try_grow(min_bytes).is_ok();
@@ -96,76 +71,23 @@ impl ReadScheduler {
     }
 }
 
-impl Queue {
-    fn push(&mut self, owner: &Owner) -> oneshot::Receiver<ReadSlot> {
-        let (sender, receiver) = oneshot::channel();
-        self.waiters.push(owner.clone(), 1, sender);
-        receiver
-    }
-
-    /// The waiter that gets a released slot. If there is none, the slot becomes free.
-    fn release(&mut self) -> Option<oneshot::Sender<ReadSlot>> {
-        let Some((_, waiter)) = self.waiters.pop() else {
-            self.free_slots += 1;
-            return None;
-        };
-        Some(waiter)
-    }
-}
-
-impl Drop for ReadSlot {
-    fn drop(&mut self) {
-        let Some(queue) = self.0.take() else { return };
-        loop {
-            let Some(waiter) = queue.lock().release() else { return };
-            match waiter.send(Self(Some(queue.clone()))) {
-                Ok(()) => return,
-                // The waiter was cancelled. Disarming the slot avoids a recursion as deep as the queue.
-                Err(mut slot) => slot.0 = None,
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::pin::{Pin, pin};
-    use std::task::{Context, Poll, Waker};
+    use std::pin::pin;
 
     use super::*;
-    use crate::{Category, Class, MemoryAccount};
+    use crate::gate::tests::poll;
+    use crate::{Category, Class, MemoryAccount, Owner};
 
-    fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-        match future.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(output) => Some(output),
-            Poll::Pending => None,
-        }
-    }
+    static NODE: Requester = Requester { owner: Owner::Node, client: None };
 
-    fn take_free_slots(scheduler: &ReadScheduler, lane: Lane) -> Vec<ReadSlot> {
-        std::iter::from_fn(|| poll(pin!(scheduler.acquire(&Owner::Node, lane)))).collect()
-    }
-
-    #[test]
-    fn owners_take_turns_however_many_reads_each_has_queued() {
-        let scheduler = ReadScheduler::default();
-        let mut slots = take_free_slots(&scheduler, Lane::Scan);
-        let owners = ["a", "a", "a", "b", "c", "b"].map(|name| Owner::User(name.into()));
-        let mut waiting: Vec<_> =
-            owners.iter().map(|owner| Box::pin(scheduler.acquire(owner, Lane::Scan))).enumerate().collect();
-        let mut order = Vec::new();
-        for _ in 0..=owners.len() {
-            waiting.retain_mut(|(index, read)| {
-                poll(read.as_mut()).map(|slot| slots.push(slot)).inspect(|()| order.push(*index)).is_none()
-            });
-            slots.pop();
-        }
-        assert_eq!(order, [0, 3, 4, 1, 5, 2]);
+    fn take_free_slots(scheduler: &ReadScheduler, lane: Lane) -> Vec<Permit> {
+        std::iter::from_fn(|| poll(pin!(scheduler.acquire(&NODE, lane)))).collect()
     }
 
     #[test]
     fn scans_leave_the_slots_of_indexed_reads_free() {
-        let scheduler = ReadScheduler::default();
+        let scheduler = ReadScheduler::new(&Arc::default());
         let scans = take_free_slots(&scheduler, Lane::Scan);
         assert_eq!(
             (scans.len(), take_free_slots(&scheduler, Lane::Indexed).len()),
@@ -173,30 +95,15 @@ mod tests {
         );
     }
 
-    #[test]
-    fn reads_cancelled_before_or_after_their_grant_leak_no_slot() {
-        let (scheduler, owner) = (ReadScheduler::default(), Owner::Node);
-        let slots = take_free_slots(&scheduler, Lane::Scan);
-        for _ in 0..100_000 {
-            assert!(poll(pin!(scheduler.acquire(&owner, Lane::Scan))).is_none());
-        }
-        let mut granted = Box::pin(scheduler.acquire(&owner, Lane::Scan));
-        assert!(poll(granted.as_mut()).is_none());
-        drop(slots);
-        drop(granted);
-        assert!(scheduler.scans.lock().waiters.is_empty());
-        assert_eq!(take_free_slots(&scheduler, Lane::Scan).len(), SCAN_SLOTS);
-    }
-
     #[tokio::test]
     async fn the_buffers_of_others_do_not_hold_up_a_read() {
-        let (scheduler, account) = (ReadScheduler::default(), MemoryAccount::new(100 << 20));
+        let (scheduler, account) = (ReadScheduler::new(&Arc::default()), MemoryAccount::new(100 << 20));
         let greedy = Owner::User("greedy".into());
         let mut stalled = account.reservation(Category::Outbound, &greedy);
         stalled.resize(account.usage().budget(Class::Buffer));
         for (owner, expected) in [(Owner::Node, PAGE_MIN_BYTES), (greedy, 0)] {
             let mut page = account.reservation(Category::Replays, &owner);
-            drop(poll(pin!(scheduler.acquire_with_memory(&owner, Lane::Indexed, &mut page, 4 << 20))));
+            drop(poll(pin!(scheduler.acquire_with_memory(&owner.into(), Lane::Indexed, &mut page, 4 << 20))));
             assert_eq!(page.bytes(), expected);
         }
     }
@@ -204,12 +111,12 @@ mod tests {
     #[tokio::test]
     async fn a_read_waits_for_memory_without_a_slot_and_gets_a_smaller_page() {
         let (scheduler, account, owner) =
-            (ReadScheduler::default(), MemoryAccount::new(100 << 20), Owner::Node);
+            (ReadScheduler::new(&Arc::default()), MemoryAccount::new(100 << 20), Owner::Node);
         let mut other = account.reservation(Category::Replays, &Owner::User("other".into()));
         other.resize(account.usage().budget(Class::Buffer));
         let mut page = account.reservation(Category::Replays, &owner);
         {
-            let mut read = pin!(scheduler.acquire_with_memory(&owner, Lane::Scan, &mut page, 4 << 20));
+            let mut read = pin!(scheduler.acquire_with_memory(&NODE, Lane::Scan, &mut page, 4 << 20));
             assert!(poll(read.as_mut()).is_none());
             assert_eq!(take_free_slots(&scheduler, Lane::Scan).len(), SCAN_SLOTS);
             other.resize(other.bytes() - (1 << 20));
@@ -221,7 +128,8 @@ mod tests {
     #[tokio::test]
     async fn reads_that_waited_for_memory_stop_once_large_records_have_used_it_up() {
         const RECORD_BYTES: u64 = 1 << 20;
-        let (scheduler, account) = (Arc::<ReadScheduler>::default(), MemoryAccount::new(100 << 20));
+        let (scheduler, account) =
+            (Arc::new(ReadScheduler::new(&Arc::default())), MemoryAccount::new(100 << 20));
         let budget = account.usage().budget(Class::Buffer);
         let mut other = account.reservation(Category::Replays, &Owner::Node);
         other.resize(budget);
@@ -229,8 +137,7 @@ mod tests {
         for _ in 0..50 {
             let (scheduler, mut page, sender) = (scheduler.clone(), other.sibling(), sender.clone());
             let mut read = Box::pin(async move {
-                let _slot =
-                    scheduler.acquire_with_memory(&Owner::Node, Lane::Scan, &mut page, PAGE_MIN_BYTES).await;
+                let _slot = scheduler.acquire_with_memory(&NODE, Lane::Scan, &mut page, PAGE_MIN_BYTES).await;
                 page.resize(RECORD_BYTES);
                 sender.send((page.held_by_owner(), page)).expect("a receiver");
             });
@@ -243,7 +150,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         drop(slots);
-        while !scheduler.scans.lock().waiters.is_empty() {
+        while scheduler.scans.queued() > 0 {
             tokio::task::yield_now().await;
         }
         for _ in 0..50 {

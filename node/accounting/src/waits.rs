@@ -18,13 +18,13 @@ pub enum Resource {
     Forward,
     StoreRead,
     FlowEvaluation,
-    /// Memory for responses of the HTTP API.
-    ApiResponse,
+    /// Memory for the requests and responses of the HTTP API.
+    ApiMemory,
 }
 
 impl Resource {
     pub const ALL: [Self; 5] =
-        [Self::Log, Self::Forward, Self::StoreRead, Self::FlowEvaluation, Self::ApiResponse];
+        [Self::Log, Self::Forward, Self::StoreRead, Self::FlowEvaluation, Self::ApiMemory];
 
     /// The value of the metric label `resource`.
     pub const fn name(self) -> &'static str {
@@ -33,7 +33,7 @@ impl Resource {
             Self::Forward => "forward",
             Self::StoreRead => "store_read",
             Self::FlowEvaluation => "flow_evaluation",
-            Self::ApiResponse => "api_response",
+            Self::ApiMemory => "api_memory",
         }
     }
 
@@ -44,7 +44,7 @@ impl Resource {
             Self::Forward => "the forward streams to other nodes",
             Self::StoreRead => "reads of the message store",
             Self::FlowEvaluation => "flow evaluation",
-            Self::ApiResponse => "memory for API responses",
+            Self::ApiMemory => "memory for API requests",
         }
     }
 }
@@ -57,10 +57,11 @@ pub struct Waits([PerResource; Resource::ALL.len()]);
 
 #[derive(Debug, Default)]
 struct PerResource {
-    /// By owner, then by client.
-    stalls: Mutex<HashMap<Owner, HashMap<Option<Arc<str>>, Stall>>>,
+    stalls: Mutex<HashMap<Owner, StallsByClient>>,
     durations: Durations,
 }
+
+type StallsByClient = HashMap<Option<Arc<str>>, Stall>;
 
 /// A period in which a requester always has work in a queue.
 #[derive(Debug)]

@@ -103,10 +103,11 @@ impl Backlogs {
         page: Size,
     ) -> (io::Result<Option<Advance>>, Reservation) {
         let owner = self.owner_of(&consumer);
-        if !matches!(consumer, ConsumerId::Session(_)) {
+        let ConsumerId::Session(client) = &consumer else {
             let read = move |this: &Self, memory: &mut Reservation| this.next_page(&consumer, memory);
             return self.read_page(&owner, Lane::Indexed, memory_for(page), read).await;
-        }
+        };
+        let requester = Requester::client(owner.clone(), client.clone());
         // A session's page keeps no payloads, so the read slots bound its memory. If it waited for more, others' stalled
         // clients would hold up its backlog.
         let mut memory = self.node.memory.reservation(Category::Replays, &owner);
@@ -114,7 +115,7 @@ impl Backlogs {
             memory.resize(memory_for(page).min(memory.room().max(SESSION_PAGE_MIN_BYTES)));
             (this.next_page(&consumer, &mut memory), memory)
         };
-        self.read_for(&owner, read).await
+        self.read_for(requester, read).await
     }
 
     /// How much to read for the consumer. `None`: nothing, or it is up to another node.
@@ -191,7 +192,7 @@ impl Backlogs {
             memory.resize(loaded.values().map(|message| footprint(message)).sum());
             (loaded, memory)
         };
-        let (loaded, memory) = self.read_for(&owner, read).await;
+        let (loaded, memory) = self.read_for(Requester::client(owner, client.clone()), read).await;
         if count > 0 && loaded.is_empty() {
             tokio::time::sleep(READ_RETRY).await;
         }

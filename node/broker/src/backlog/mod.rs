@@ -139,7 +139,7 @@ impl Backlogs {
             is_memory_short: AtomicBool::new(false),
             heads: heads::HeadCache::default(),
             filling: Mutex::default(),
-            reads: ReadScheduler::default(),
+            reads: ReadScheduler::new(&node.waits),
         })
     }
 

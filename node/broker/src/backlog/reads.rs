@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 
-use accounting::{Category, Lane, Owner, ReadScheduler, ReadSlot, Reservation};
+use accounting::{Category, Lane, Owner, Permit, ReadScheduler, Requester, Reservation};
 use mqtt::Message;
 use state::{FeedId, Record, RecordSource as _};
 use tokio::runtime::{Builder, Runtime};
@@ -42,23 +42,24 @@ impl Backlogs {
     /// Runs an indexed read without waiting for memory. The caller accounts for what it reads.
     pub(crate) async fn read_for<T: Send + 'static>(
         self: &Arc<Self>,
-        owner: &Owner,
+        requester: impl Into<Requester>,
         read: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
-        self.run_read(self.reads.acquire(owner, Lane::Indexed).await, read).await
+        self.run_read(self.reads.acquire(&requester.into(), Lane::Indexed).await, read).await
     }
 
-    /// Runs a read for `owner`, with a reservation of at most `max_bytes`. `read` sizes its page by that, and then resizes
+    /// Runs a read for `requester`, with a reservation of at most `max_bytes`. `read` sizes its page by that, and then resizes
     /// it to what it keeps. A page has at least one record, which may be larger.
     pub(crate) async fn read_page<T: Send + 'static>(
         self: &Arc<Self>,
-        owner: &Owner,
+        requester: impl Into<Requester>,
         lane: Lane,
         max_bytes: u64,
         read: impl FnOnce(&Self, &mut Reservation) -> T + Send + 'static,
     ) -> (T, Reservation) {
-        let mut memory = self.node.memory.reservation(Category::Replays, owner);
-        let slot = self.reads.acquire_with_memory(owner, lane, &mut memory, max_bytes).await;
+        let requester = requester.into();
+        let mut memory = self.node.memory.reservation(Category::Replays, &requester.owner);
+        let slot = self.reads.acquire_with_memory(&requester, lane, &mut memory, max_bytes).await;
         self.run_read(slot, move |this| (read(this, &mut memory), memory)).await
     }
 
@@ -109,7 +110,7 @@ impl Backlogs {
 
     async fn run_read<T: Send + 'static>(
         self: &Arc<Self>,
-        slot: ReadSlot,
+        slot: Permit,
         read: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         // Unit tests have a store in memory, and order their tasks on one thread.

@@ -31,7 +31,7 @@ mod topic_table;
 use std::io;
 use std::sync::Arc;
 
-use accounting::{Category, Lane, Owner, Reservation};
+use accounting::{Category, Lane, Owner, Requester, Reservation};
 use mqtt::topic::{self, filters_overlap};
 use mqtt::{Message, ReasonCode, SubOptions};
 use session::{Cause, Conn, Reason};
@@ -211,7 +211,8 @@ impl Streams {
             }
             let scanner = Scanner { lane: scanner.page_lane(is_sparse), ..scanner.clone() };
             let read = move |scanner: &Scanner, _: &mut Reservation| scanner.page(next..end, room);
-            let (page, _) = self.scan(name, &Owner::Node, next, scanner, SLICE_BYTES, read).await?;
+            let (page, _) =
+                self.scan(name, Owner::Stream(name.into()), next, scanner, SLICE_BYTES, read).await?;
             is_sparse = page.is_sparse(next);
             for (offset, record) in page.records {
                 room = room - Size::of(record.message.size_bytes());
@@ -233,7 +234,8 @@ impl Streams {
             let head = self.get(name)?.head.messages;
             let scanner = Scanner { lane: scanner.search_lane(search, false), ..scanner.clone() };
             let read = move |scanner: &Scanner, _: &mut Reservation| scanner.search(search, head);
-            (search, _) = self.scan(name, &Owner::Node, head, scanner, READ_BYTES, read).await?;
+            (search, _) =
+                self.scan(name, Owner::Stream(name.into()), head, scanner, READ_BYTES, read).await?;
             if search.end <= head {
                 return Ok(search.found);
             }
@@ -299,13 +301,13 @@ impl Streams {
     async fn scan<T: Send + 'static>(
         &self,
         name: &str,
-        owner: &Owner,
+        requester: impl Into<Requester>,
         from: u64,
         scanner: Scanner,
         max_bytes: u64,
         read: impl FnOnce(&Scanner, &mut Reservation) -> io::Result<T> + Send + 'static,
     ) -> io::Result<(T, Reservation)> {
-        let page = self.backlogs.read_page(owner, scanner.lane, max_bytes, move |_, memory| {
+        let page = self.backlogs.read_page(requester, scanner.lane, max_bytes, move |_, memory| {
             read(&Scanner { memory_bytes: memory.bytes(), ..scanner }, memory)
         });
         let (result, memory) = page.await;

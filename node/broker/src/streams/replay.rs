@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use accounting::{Category, Class, Lane, MemoryAccount, Reservation};
+use accounting::{Category, Class, Lane, MemoryAccount, Requester, Reservation};
 use mqtt::{Message, Publication, QoS, ReasonCode, SubOptions, Version};
 use session::{Cause, Delivery, Reason};
 use state::{
@@ -474,8 +474,10 @@ impl Replay {
             let is_stopped = reader.mailbox.lock().is_stopped;
             (!is_stopped).then(|| read(scanner, memory)).transpose()
         };
-        let Reader { stream, owner, .. } = &*self.reader;
-        let (output, memory) = self.streams.scan(stream, owner, from, scanner, max_bytes, read).await.ok()?;
+        let Reader { stream, owner, conn, .. } = &*self.reader;
+        let requester = Requester::client(owner.clone(), conn.client().into());
+        let (output, memory) =
+            self.streams.scan(stream, requester, from, scanner, max_bytes, read).await.ok()?;
         Some((output?, memory))
     }
 

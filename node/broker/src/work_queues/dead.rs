@@ -95,13 +95,16 @@ impl WorkQueues {
 
     async fn letters(
         &self,
+        name: &str,
         queue: &WorkQueue,
         ids: Range<u64>,
         max: usize,
         bytes: usize,
     ) -> io::Result<Vec<DeadLetter>> {
         let present = queue.dead.ranges_from(ids.start).flatten().take_while(|id| *id < ids.end);
-        let records = self.read(&Owner::Node, queue.dead.feed, present.take(max).collect(), bytes).await?;
+        let records = self
+            .read(&Owner::Queue(name.into()), queue.dead.feed, present.take(max).collect(), bytes)
+            .await?;
         let letter = |(id, record): (u64, Arc<Record>)| {
             let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.clone());
             let failure = failure.ok_or_else(|| io::Error::other("a dead letter has no reason"))?;
@@ -120,7 +123,7 @@ impl WorkQueues {
         from: u64,
         max: usize,
     ) -> Result<Vec<DeadLetter>, SinkError> {
-        Ok(self.letters(&*self.get(name)?, from..u64::MAX, max, PAGE_BYTES).await?)
+        Ok(self.letters(name, &*self.get(name)?, from..u64::MAX, max, PAGE_BYTES).await?)
     }
 
     /// # Errors
@@ -140,7 +143,7 @@ impl WorkQueues {
         let (mut ids, mut count) = (only.map_or(0..end, |id| id..id.saturating_add(1)), 0);
         loop {
             let queue = self.get(name)?;
-            let letters = self.letters(&queue, ids.clone(), BATCH, BATCH_BYTES).await?;
+            let letters = self.letters(name, &queue, ids.clone(), BATCH, BATCH_BYTES).await?;
             let Some(last) = letters.last() else {
                 return if only.is_some() && count == 0 {
                     Err(Unchanged::NotFound.into())

@@ -60,7 +60,8 @@ impl WorkQueues {
         // Freezing a busy queue would make `apply` copy it.
         let selected = self.node.state().work_queues().get(name).map(|queue| (queue.feed, select(queue)));
         let (feed, positions) = selected.ok_or(Unchanged::NotFound)?;
-        let records = self.read_each(&Owner::Node, Lane::Indexed, feed, positions, PAGE_BYTES).await;
+        let records =
+            self.read_each(&Owner::Queue(name.into()), Lane::Indexed, feed, positions, PAGE_BYTES).await;
         let now_ms = self.node.clock.now_ms();
         let state = self.node.state();
         let queue = state.work_queues().get(name).filter(|queue| queue.feed == feed);
