@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use accounting::{Category, MemoryAccount};
+use accounting::{Category, MemoryAccount, Waits};
 use arc_swap::ArcSwap;
 use connectors::{Reach, Sealer, Secrets};
 use parking_lot::{Mutex, RwLock};
@@ -54,6 +54,7 @@ pub struct Parts {
     pub folder: PathBuf,
     pub limits: Limits,
     pub memory: Arc<MemoryAccount>,
+    pub waits: Arc<Waits>,
     /// How much the disk still has room for; 0 until that is known.
     pub free_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     pub secrets: Secrets,
@@ -156,7 +157,13 @@ impl Flows {
                 files,
             },
             folder,
-            services: Services::new(parts.publish, parts.cluster, limits.memory_bytes, bounds.evaluations),
+            services: Services::new(
+                parts.publish,
+                parts.cluster,
+                limits.memory_bytes,
+                bounds.evaluations,
+                &parts.waits,
+            ),
             interests,
             intake,
             keeper: Keeper::new(origin, limits, free_bytes),

@@ -35,6 +35,7 @@ impl Node {
             folder: folder.to_owned(),
             limits: LIMITS,
             memory: memory.clone(),
+            waits: Arc::default(),
             free_bytes: Box::new(|| u64::MAX),
             secrets: Secrets::default(),
             reach: Reach::default(),

@@ -47,7 +47,13 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
 }
 
 pub(super) fn services() -> Arc<Services> {
-    Services::new(Arc::<Published>::default(), Arc::<ScriptedCluster>::default(), LIMITS.memory_bytes, 2)
+    Services::new(
+        Arc::<Published>::default(),
+        Arc::<ScriptedCluster>::default(),
+        LIMITS.memory_bytes,
+        2,
+        &Arc::default(),
+    )
 }
 
 /// A flow as one process runs it.
@@ -68,7 +74,8 @@ impl Process {
         let flow = Flow::new("f".into(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan);
         let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
-        let services = Services::new(published.clone(), cluster.clone(), LIMITS.memory_bytes, 2);
+        let services =
+            Services::new(published.clone(), cluster.clone(), LIMITS.memory_bytes, 2, &Arc::default());
         let worker = Worker {
             flow: flow.clone(),
             backlog: Box::new(Reader::new(queue)),

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
+use accounting::{Gate, Owner, Permit, Requester, Resource, Waits};
 use connectors::{HOPS_MAX, Item, Provenance};
 use sql::Input;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,6 +22,8 @@ const EVALUATION_BYTES_PER_BYTE: usize = 8;
 const OVERSIZED_BYTES: usize = 8 << 20;
 /// What a row takes besides its values and its key.
 const ROW_OVERHEAD_BYTES: usize = 256;
+/// The charge for a flow's first evaluation. It is high, so that new flows do not overtake cheap ones.
+const UNMEASURED_COST: Duration = Duration::from_millis(100);
 
 pub(super) enum Evaluated {
     /// Those that are not delivered yet, each with its index and size, and the elements that have failed.
@@ -40,18 +44,53 @@ impl Evaluated {
     }
 }
 
+/// A flow's place at the [`Evaluator`]. Evaluation time is known only afterwards, so each turn is charged for the last.
+pub(super) struct Turn {
+    flow: Requester,
+    cost: Duration,
+    /// Kept between consecutive messages.
+    permit: Option<Permit>,
+}
+
+impl Turn {
+    pub fn new(flow: &Arc<str>) -> Self {
+        Self { flow: Owner::Flow(flow.clone()).into(), cost: UNMEASURED_COST, permit: None }
+    }
+
+    /// Call it unless the next message follows at once.
+    pub fn release(&mut self) {
+        self.permit = None;
+    }
+
+    /// Queues before it releases its permit. Otherwise the slot would always pass to another flow, and a cheap flow would
+    /// get one message for each expensive one instead of an equal share of time.
+    async fn next(&mut self, gate: &Arc<Gate>) -> Permit {
+        match self.permit.take() {
+            Some(permit) if gate.queued() == 0 => permit,
+            previous => {
+                let next = gate.acquire(&self.flow, 1, self.cost.as_micros() as u64);
+                drop(previous);
+                next.await
+            }
+        }
+    }
+}
+
 /// Shared by the flows of a node.
 pub(crate) struct Evaluator {
-    running: Arc<Semaphore>,
+    running: Arc<Gate>,
     oversized: Arc<Semaphore>,
     memory_bytes: Arc<AtomicUsize>,
 }
 
 impl Evaluator {
     /// `concurrency`: of expensive evaluations. The language bounds the memory of each.
-    pub fn new(concurrency: usize) -> Self {
-        let permits = || Arc::new(Semaphore::new(concurrency));
-        Self { running: permits(), oversized: permits(), memory_bytes: Arc::default() }
+    pub fn new(concurrency: usize, waits: &Arc<Waits>) -> Self {
+        Self {
+            running: Gate::new(concurrency as u64, Resource::FlowEvaluation, waits),
+            oversized: Arc::new(Semaphore::new(concurrency)),
+            memory_bytes: Arc::default(),
+        }
     }
 
     /// An estimate for the evaluations that are running.
@@ -62,10 +101,11 @@ impl Evaluator {
     /// For a message that is too expensive for [`inline`].
     pub(super) async fn offload(
         &self,
+        turn: &mut Turn,
         plan: &Arc<Plan>,
         waiting: &Waiting,
     ) -> (Evaluated, Option<OwnedSemaphorePermit>) {
-        let evaluated = self.run(plan, waiting).await;
+        let evaluated = self.run(turn, plan, waiting).await;
         if evaluated.bytes() <= OVERSIZED_BYTES {
             return (evaluated, None);
         }
@@ -79,23 +119,28 @@ impl Evaluator {
         }
         // Otherwise each flow that waits here would hold its rows.
         drop(evaluated);
+        turn.release();
         let permit = self.oversized.clone().acquire_owned().await.ok();
-        (self.run(plan, waiting).await, permit)
+        (self.run(turn, plan, waiting).await, permit)
     }
 
-    async fn run(&self, plan: &Arc<Plan>, waiting: &Waiting) -> Evaluated {
-        // The semaphore is fair, so a flow with many expensive messages takes turns with the others.
-        let permit = self.running.clone().acquire_owned().await;
+    async fn run(&self, turn: &mut Turn, plan: &Arc<Plan>, waiting: &Waiting) -> Evaluated {
+        let permit = turn.next(&self.running).await;
         let (plan, waiting) = (plan.clone(), waiting.clone());
         let memory_bytes = self.memory_bytes.clone();
-        env::blocking(move || {
-            let (_permit, bytes) = (permit, waiting.arrival.size_bytes() * EVALUATION_BYTES_PER_BYTE);
+        // The thread has the permit, since it goes on if the caller is cancelled.
+        let (evaluated, took, permit) = env::blocking(move || {
+            let began = env::now();
+            let bytes = waiting.arrival.size_bytes() * EVALUATION_BYTES_PER_BYTE;
             memory_bytes.fetch_add(bytes, Relaxed);
             let evaluated = plan.sending().and_then(|checked| evaluate(&plan, checked, &waiting, false));
             memory_bytes.fetch_sub(bytes, Relaxed);
-            evaluated.expect("a plan that sends, and no inline budget")
+            (evaluated.expect("a plan that sends, and no inline budget"), began.elapsed(), permit)
         })
-        .await
+        .await;
+        turn.cost = took;
+        turn.permit = Some(permit);
+        evaluated
     }
 }
 
@@ -170,4 +215,34 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
         Some((item, index, bytes))
     });
     Some(Evaluated::Rows(sized.collect(), failures))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::future::{join, join_all};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_with_one_cheap_flow_gets_as_much_time_as_one_with_ten_expensive_flows() {
+        let gate = Gate::new(1, Resource::FlowEvaluation, &Arc::default());
+        let end = env::now() + Duration::from_secs(60);
+        let flow = async |name: String, cost: Duration, spent: &Cell<Duration>| {
+            let mut turn = Turn::new(&name.into());
+            while env::now() < end {
+                turn.permit = Some(turn.next(&gate).await);
+                tokio::time::sleep(cost).await;
+                turn.cost = cost;
+                spent.set(spent.get() + cost);
+            }
+        };
+        let [acme, globex] = [(); 2].map(|()| Cell::new(Duration::ZERO));
+        let expensive = (0..10).map(|n| flow(format!("$tenant/acme/{n}"), Duration::from_millis(200), &acme));
+        let cheap = flow("$tenant/globex/only".to_owned(), Duration::from_millis(10), &globex);
+        join(join_all(expensive), cheap).await;
+        let ratio = globex.get().div_duration_f64(acme.get());
+        assert!((0.8..=2.0).contains(&ratio), "{globex:?} against {acme:?}");
+    }
 }

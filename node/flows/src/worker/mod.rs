@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use accounting::Waits;
 use futures::future::{BoxFuture, FutureExt as _, pending};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -71,13 +72,14 @@ impl Services {
         cluster: Arc<dyn Cluster>,
         memory_bytes: u64,
         evaluations: usize,
+        waits: &Arc<Waits>,
     ) -> Arc<Self> {
         Arc::new(Self {
             publish,
             cluster,
             is_leaving: AtomicBool::new(false),
             budget: Budget::new(usize::try_from(memory_bytes).unwrap_or(usize::MAX)),
-            evaluator: Evaluator::new(evaluations),
+            evaluator: Evaluator::new(evaluations, waits),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
         })
     }

@@ -11,7 +11,7 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use util::env::{self, Instant};
 
-use super::evaluate::{self, Evaluated};
+use super::evaluate::{self, Evaluated, Turn};
 use super::scheduler::{Batch, Failure, Next, Scheduler, Ticket};
 use super::window::Window;
 use super::{GRACE, LARGE_READ_MAX, READ_BYTES, Services, dead_letters, read, read_max};
@@ -117,6 +117,7 @@ impl<'a> Pipeline<'a> {
 
     /// Acknowledges, evaluates and reads messages. Returns when there is nothing left for this node to do.
     async fn feed(&self, backlog: &mut dyn WorkerQueue) {
+        let mut turn = Turn::new(&self.flow.name);
         loop {
             let done = self.state.lock().window.pop_done();
             if self.has_room_to_prefetch() {
@@ -124,9 +125,9 @@ impl<'a> Pipeline<'a> {
             }
             if done > 0 {
                 // An acknowledgement may take a round trip.
-                join(backlog.done(done), self.evaluate()).await;
+                join(backlog.done(done), self.evaluate(&mut turn)).await;
             } else {
-                self.evaluate().await;
+                self.evaluate(&mut turn).await;
             }
             let (limit, has_room, is_empty) = self.update_pressure();
             if !has_room {
@@ -188,14 +189,17 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Makes rows while there is room for them. Lanes are woken afterwards, so that their batches are full.
-    async fn evaluate(&self) {
+    async fn evaluate(&self, turn: &mut Turn) {
         let mut count = 0;
         while let Some((number, waiting)) = self.unevaluated() {
             let (evaluated, permit) = match evaluate::inline(self.plan, self.checked, &waiting) {
-                Some(evaluated) => (evaluated, None),
+                Some(evaluated) => {
+                    turn.release();
+                    (evaluated, None)
+                }
                 None => {
                     self.changed.notify_waiters();
-                    self.services.evaluator.offload(self.plan, &waiting).await
+                    self.services.evaluator.offload(turn, self.plan, &waiting).await
                 }
             };
             self.count(&waiting, &evaluated);
@@ -229,6 +233,7 @@ impl<'a> Pipeline<'a> {
                 yield_now().await;
             }
         }
+        turn.release();
         if count > 0 {
             self.changed.notify_waiters();
         }

@@ -62,6 +62,7 @@ impl FlowRunner {
                 memory_bytes: config.flows.buffer_memory_bytes.unwrap_or(bounds.buffer_bytes),
             },
             memory,
+            waits: broker.node.waits.clone(),
             free_bytes: Box::new(move || watched.disk().free_bytes()),
             secrets: Secrets::new(config.flows.secrets_dir.clone()),
             reach: Reach { allowed: config.flows.allowed_networks.clone() },
