@@ -24,6 +24,8 @@ pub enum Category {
     Store,
     /// The caches of verified logins.
     Logins,
+    /// Responses of the HTTP API that are not yet written.
+    Api,
 }
 
 /// Decides how a category competes for memory. The classes are restricted in this order.
@@ -40,7 +42,7 @@ pub enum Class {
 }
 
 impl Category {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Sessions,
         Self::Retained,
         Self::Connections,
@@ -53,6 +55,7 @@ impl Category {
         Self::Log,
         Self::Store,
         Self::Logins,
+        Self::Api,
     ];
 
     /// The value of the metric label `category`.
@@ -70,6 +73,7 @@ impl Category {
             Self::Log => "log",
             Self::Store => "store",
             Self::Logins => "logins",
+            Self::Api => "api",
         }
     }
 
@@ -78,9 +82,13 @@ impl Category {
             Self::Sessions | Self::Retained => Class::State,
             Self::Connections => Class::Connection,
             Self::Outbound | Self::Inbound | Self::Replays => Class::Buffer,
-            Self::Queues | Self::Flows | Self::Unwritten | Self::Log | Self::Store | Self::Logins => {
-                Class::System
-            }
+            Self::Queues
+            | Self::Flows
+            | Self::Unwritten
+            | Self::Log
+            | Self::Store
+            | Self::Logins
+            | Self::Api => Class::System,
         }
     }
 }

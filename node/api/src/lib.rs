@@ -5,6 +5,7 @@
 // Unit tests run in real time and order their own tasks.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "the bans are for what a simulation runs"))]
 
+mod budget;
 mod caller;
 mod documents;
 mod error;

@@ -12,7 +12,9 @@ use futures::future::BoxFuture;
 use server::Node;
 
 use super::ErrorKind;
+use super::budget::{LISTING_BYTES, MESSAGE_PAGE_BYTES};
 use super::openapi::{Operation, Signature};
+use super::routes::MAX_BODY_BYTES;
 use super::tenancy::Tenancy;
 
 pub(super) struct Route {
@@ -32,6 +34,9 @@ pub(super) struct Route {
     pub tenancy: Tenancy,
     /// Whether it is refused while the cluster is below [`state::SERVING_LEVEL`].
     pub needs_floor: bool,
+    pub max_body_bytes: usize,
+    /// The memory that is reserved before its response is built. Every GET counts as a listing unless it says otherwise.
+    pub response_bytes: u64,
 }
 
 impl Route {
@@ -63,9 +68,19 @@ impl Route {
         self.path.starts_with("/api/")
     }
 
-    /// Replaces the limit for bodies, [`MAX_BODY_BYTES`](super::routes::MAX_BODY_BYTES).
+    /// Replaces the limit for bodies, [`MAX_BODY_BYTES`].
     pub fn max_body(self, bytes: usize) -> Self {
-        Self { handler: self.handler.layer(DefaultBodyLimit::max(bytes)), ..self }
+        Self { handler: self.handler.layer(DefaultBodyLimit::max(bytes)), max_body_bytes: bytes, ..self }
+    }
+
+    /// Reserves memory for a response with payloads, or of a similar size.
+    pub fn large(self) -> Self {
+        Self { response_bytes: MESSAGE_PAGE_BYTES, ..self }
+    }
+
+    /// Never waits for memory. The response must be small, or have a bound of its own.
+    pub fn unmetered(self) -> Self {
+        Self { response_bytes: 0, ..self }
     }
 }
 
@@ -104,6 +119,8 @@ macro_rules! methods {
                 fails: &[],
                 tenancy: Tenancy::Cluster,
                 needs_floor: true,
+                max_body_bytes: MAX_BODY_BYTES,
+                response_bytes: if Method::$method == Method::GET { LISTING_BYTES } else { 0 },
             }
         }
     )*};

@@ -34,7 +34,7 @@ use super::socket::AdminSocket;
 use super::visitors::{AddressLimits, LimitedConnection};
 
 /// Most TCP connections at a time; further ones wait. The Unix socket has no limit.
-const CONNECTIONS_MAX: usize = 1_000;
+pub(super) const CONNECTIONS_MAX: usize = 1_000;
 /// Maximum size of a request's head: 64 KiB of header fields, as on a WebSocket listener, and a URL as long.
 const HEAD_MAX_BYTES: usize = 128 << 10;
 /// Maximum number of header fields, as on a WebSocket listener.

@@ -16,7 +16,7 @@ pub enum ErrorKind {
     Conflict,
     /// The operation would lose quorum or acknowledged data, or leave a member behind.
     Unsafe,
-    /// There is no leader or no quorum, or the node has not started yet.
+    /// There is no leader or no quorum, or the node has not started yet or has no memory for the request.
     Unavailable,
     /// The operation timed out, but may still take effect.
     Timeout,

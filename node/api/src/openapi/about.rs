@@ -41,6 +41,11 @@ accepts keys only for those that need the `viewer` role. The Unix socket, `api.t
 To get the next page of a listing, pass its `next` value as `cursor`; `next` is `null` on the last page. A page may be
 short or empty even if more follow. `unanswered` lists the nodes that did not respond, whose local data is missing.
 
+## Concurrency
+
+Reads and large uploads share a memory budget on each node. A key or a tenant that has used up its share waits, and gets 503
+after 15 seconds. While other callers wait for memory, a transfer that takes more than 5 seconds is aborted.
+
 ## Errors
 
 Error responses have the body `{\"error\": {\"code\": \"not_found\", \"message\": \"no such endpoint\"}}`: `code` is

@@ -65,6 +65,9 @@ fn describe(route: &Route, tag: &str, schemas: &mut Schemas) -> (String, Value) 
 
     let mut errors = described.errors;
     errors.extend(route.fails);
+    if route.response_bytes > 0 && !errors.contains(&ErrorKind::Unavailable) {
+        errors.push(ErrorKind::Unavailable);
+    }
     if route.role.is_some() {
         errors.extend([ErrorKind::Unauthenticated, ErrorKind::Unauthorized]);
     }

@@ -45,6 +45,7 @@ use broker::audit::Refusals;
 use server::Node;
 
 use super::ErrorKind::{Conflict, NotFound, Timeout, Unsafe};
+use super::budget::{Meter, meter};
 use super::guard::{Access, Guard, guard};
 use super::route::{Route, delete, get, post, put};
 use super::tenancy::{Confinement, confine};
@@ -89,11 +90,13 @@ pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 12]> = LazyLock::new(|| 
 
 fn probes() -> Vec<Route> {
     vec![
-        get(ANYBODY, "/livez", probes::livez).named("getLiveness", "Liveness probe"),
-        get(ANYBODY, "/startupz", probes::startupz).named("getStartup", "Startup probe"),
+        get(ANYBODY, "/livez", probes::livez).unmetered().named("getLiveness", "Liveness probe"),
+        get(ANYBODY, "/startupz", probes::startupz).unmetered().named("getStartup", "Startup probe"),
         get(ANYBODY, "/readyz", probes::readyz)
+            .unmetered()
             .named("getReadiness", "Readiness probe: whether the node accepts clients"),
         get(ANYBODY, "/cluster/healthz", probes::cluster_healthz)
+            .unmetered()
             .named("getHealth", "Cluster health check: whether all members are up"),
         // Needs no key while `api.metrics_public` is true.
         get(VIEWER, "/metrics", metrics::show)
@@ -105,9 +108,11 @@ fn cluster() -> Vec<Route> {
     vec![
         get(VIEWER, "/api/v1/cluster", cluster::status)
             .at_any_level()
+            .unmetered()
             .named("getCluster", "Get the cluster's status and members"),
         get(VIEWER, "/api/v1/live", live::show)
             .at_any_level()
+            .unmetered()
             .named("watchCluster", "Stream live metrics and alarms, one event per second"),
         get(VIEWER, "/api/v1/history", live::history::show)
             .at_any_level()
@@ -163,6 +168,7 @@ fn cluster() -> Vec<Route> {
             .fails(&[Conflict, Unsafe]),
         get(ADMIN, "/api/v1/backup", backup::make)
             .at_any_level()
+            .unmetered()
             .named("getBackup", "Download a backup of the cluster; 503 if a stored message is unreadable")
             .fails(&[Conflict]),
         post(ADMIN, "/api/v1/backup/copy", backup_copy::copy)
@@ -317,6 +323,7 @@ fn messages() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         get(OPERATOR, "/api/v1/retained/{*topic}", messages::show)
             .for_tenants()
+            .large()
             .named("getRetained", "Get the retained message of a topic"),
         delete(OPERATOR, "/api/v1/retained/{*topic}", messages::remove)
             .for_tenants()
@@ -331,6 +338,7 @@ fn messages() -> Vec<Route> {
             .fails(&[Timeout]),
         get(OPERATOR, "/api/v1/delayed/{id}", delayed::show)
             .for_tenants()
+            .large()
             .named("getDelayed", "Get a delayed message"),
         delete(OPERATOR, "/api/v1/delayed/{id}", delayed::cancel)
             .for_tenants()
@@ -364,7 +372,7 @@ fn streams() -> Vec<Route> {
         get(VIEWER, "/api/v1/streams/{name}/readers", streams::readers)
             .for_tenants()
             .named("listStreamReaders", "List a stream's connected and offline readers, highest lag first"),
-        get(OPERATOR, "/api/v1/streams/{name}/messages", streams::messages).for_tenants().named(
+        get(OPERATOR, "/api/v1/streams/{name}/messages", streams::messages).for_tenants().large().named(
             "readStream",
             "Read a page of a stream's messages; pass `next_offset` as `start=offset:N` to continue",
         ),
@@ -408,6 +416,7 @@ fn queues() -> Vec<Route> {
             .named("listJobs", "List unfinished jobs, without their payloads"),
         get(OPERATOR, "/api/v1/queues/{name}/jobs/{job}", jobs::show)
             .for_tenants()
+            .large()
             .named("getJob", "Get an unfinished job, without leasing it"),
         delete(OPERATOR, "/api/v1/queues/{name}/jobs", queues::purge)
             .for_tenants()
@@ -432,6 +441,7 @@ fn queues() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         get(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::show)
             .for_tenants()
+            .large()
             .named("getDeadLetter", "Get a dead letter"),
         delete(OPERATOR, "/api/v1/queues/{name}/dead-letters/{letter}", dead_letters::purge_one)
             .for_tenants()
@@ -475,11 +485,13 @@ fn flows() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         post(OPERATOR, "/api/v1/flows/{name}", flows::samples::test)
             .for_tenants()
+            .large()
             .named("testFlow", "Dry-run a flow on sample messages")
             .fails(&[NotFound, Conflict])
             .max_body(MAX_PUBLISH_BYTES),
         get(OPERATOR, "/api/v1/flows.toml", flows::file::export)
             .for_tenants()
+            .large()
             .named("exportFlows", "Export all flows as TOML")
             .fails(&[Conflict]),
         put(ADMIN, "/api/v1/flows.toml", flows::file::import)
@@ -540,6 +552,7 @@ fn access() -> Vec<Route> {
             .fails(&[Timeout]),
         get(ADMIN, "/api/v1/rules", settings::rules::show)
             .for_tenants()
+            .large()
             .named("getRules", "Get the ACL rules of the cluster, or a tenant's own"),
         put(ADMIN, "/api/v1/rules", settings::rules::set)
             .for_tenants()
@@ -600,6 +613,7 @@ fn api() -> Vec<Route> {
         get(ANYBODY, "/api/v1/me", keys::me)
             .for_tenants()
             .at_any_level()
+            .unmetered()
             .named("getMe", "Get the caller's identity and role"),
         post(ANYBODY, sso::TOKEN_PATH, sso::token)
             .at_any_level()
@@ -639,6 +653,7 @@ pub fn router(node: Arc<Node>, access: Access) -> Router {
         .layer(Extension(Arc::<Refusals>::default()))
         .layer(Extension(access.oidc.clone()))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(from_fn_with_state(Arc::new(Meter::new(node.clone())), meter))
         .layer(from_fn_with_state(Arc::new(Confinement::new(node.clone())), confine))
         .layer(from_fn_with_state(Arc::new(Guard::new(access, node.clone())), guard))
         .with_state(node)
