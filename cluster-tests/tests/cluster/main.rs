@@ -121,6 +121,7 @@ mod tenant_features;
 mod tenant_hosting;
 mod tenant_identity;
 mod this_machine;
+mod throttling;
 mod tls;
 mod tls_abuse;
 mod tls_authority;

@@ -81,6 +81,7 @@ impl Frontend for Api {
     fn attach(&self, node: Arc<Node>) {
         env::spawn(routes::live::history::recorder::run(Arc::downgrade(&node)));
         env::spawn(routes::events::recorder::run(node.clone()));
+        env::spawn(routes::events::recorder::sample_waits(Arc::downgrade(&node)));
         if node.config().alarms_webhook.is_set() {
             env::spawn(self.notifier.clone().run(Arc::downgrade(&node)));
         }

@@ -334,5 +334,11 @@ fn describe(client: &ClientInfo) -> String {
         ("messages in", traffic(connection.messages_received, connection.bytes_received)),
         ("messages out", traffic(connection.messages_sent, connection.bytes_sent)),
     ];
-    rows.iter().map(|(name, value)| format!("{name:<14} {}\n", out::printable(value))).collect()
+    let throttled = connection.throttled.as_ref().map(|throttled| {
+        ("throttled", format!("waiting {} ms for {}", throttled.for_ms, throttled.resource))
+    });
+    rows.iter()
+        .chain(&throttled)
+        .map(|(name, value)| format!("{name:<14} {}\n", out::printable(value)))
+        .collect()
 }

@@ -7,7 +7,7 @@ const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
 const captures = (text, pattern) => [...text.matchAll(pattern)].map((match) => match.at(-1));
 
 test('the translated causes are those that nodes send', () => {
-  const rust = ['auth', 'auth-backends', 'broker', 'net', 'session', 'state']
+  const rust = ['accounting', 'auth', 'auth-backends', 'broker', 'net', 'session', 'state']
     .map((crate) => `../../${crate}/src/`)
     .flatMap((root) =>
       readdirSync(new URL(root, import.meta.url), { recursive: true }).map((file) => root + file),
@@ -28,6 +28,7 @@ test('the translated causes are those that nodes send', () => {
       /fn drop_reason\(.*?\n}/s,
       /fn describe\(cause: &RefusalCause.*?\n}/s,
       /fn describe\(error: &rustls.*?\n}/s,
+      /Completes "waiting for"(.*?)\n {4}}/s,
       /impl DropReason.*?fn description(.*?)\n {4}}/s,
     ].flatMap((body) => captures(body.exec(rust).at(-1), /"([^"]+)"/g)),
   ];

@@ -112,6 +112,18 @@ pub struct ConnectionInfo {
     pub messages_sent: Option<u64>,
     /// Bytes written to this connection, including the WebSocket handshake and framing, but not TLS overhead.
     pub bytes_sent: Option<u64>,
+    /// Present while the client's work is waiting in one of its node's fair queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub throttled: Option<ThrottleInfo>,
+}
+
+/// Why a client is throttled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ThrottleInfo {
+    /// The `resource` label of `rookery_throttle_duration_seconds`, such as `log`.
+    pub resource: String,
+    /// How long the client has had work waiting without interruption, in milliseconds.
+    pub for_ms: u64,
 }
 
 /// A client event.
@@ -122,15 +134,15 @@ pub struct ClientEventInfo {
     /// Name of the node where it happened.
     pub node: String,
     /// `connected`, `disconnected`, `taken_over` by another connection, `refused`: a failed handshake or login,
-    /// `denied` by the ACL, `rejected`: a request that was invalid or exceeded a limit, `dropped`: messages to or from
-    /// the client that were discarded for one cause; `at_ms` is the time of the last one.
+    /// `denied` by the ACL, `rejected`: a request that was invalid or exceeded a limit, `throttled` by a fair queue,
+    /// `dropped`: messages to or from the client that were discarded for one cause; `at_ms` is the time of the last one.
     pub event: String,
     /// A human-readable description.
     pub text: String,
     /// Set for the event `dropped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<DropInfo>,
-    /// Set for `refused`, `denied` and `rejected`, whose repetitions are aggregated.
+    /// Set for `refused`, `denied`, `rejected` and `throttled`, whose repetitions are aggregated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
 }

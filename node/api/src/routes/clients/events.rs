@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use broker::DropStage;
-use broker::events::{ClientEvent, Event, EventKind};
+use broker::events::{ClientEvent, Event, EventKind, THROTTLED};
 use server::{Member, Node};
 
 use crate::clients::{ClientEventInfo, DropInfo};
@@ -79,6 +79,8 @@ pub fn here(member: &Member, client: &str) -> Vec<ClientEventInfo> {
     rejections.retain(|event| {
         event.is_about(client)
             && event.kind != EventKind::Admin
+            // Its subject is a flow, a key or the like, which may have the name of a client.
+            && !event.action.ends_with("_throttled")
             && (event.kind, &*event.action) != (EventKind::Denial, "publish")
     });
     rejections.sort_by_key(|event| Reverse(event.last_ms));
@@ -95,6 +97,7 @@ fn rejection(
     let topics = if topics.is_empty() { String::new() } else { format!(" {}", topics.join(", ")) };
     let (event, text) = match (kind, action.as_str()) {
         (_, "login" | "connect" | "tls") => ("refused", format!("{action} from {address}: {text}")),
+        (_, THROTTLED) => (THROTTLED, text.clone()),
         (EventKind::Denial, _) => ("denied", format!("{action}{topics}: {text}")),
         _ => ("rejected", format!("{action}{topics}: {text}")),
     };
@@ -110,7 +113,33 @@ fn rejection(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use accounting::{Owner, Requester, Resource};
+
     use super::*;
+    use crate::testing::{Here, call};
+
+    #[tokio::test]
+    async fn a_waiting_client_is_shown_as_throttled_but_not_for_a_flow_of_the_same_name() {
+        let here = Here::serving().await;
+        let _connection = here.connect("camera", "t").await;
+        let waits = here.node.member().unwrap().broker.node.waits.clone();
+        let camera = Requester::client(Owner::Client("camera".into()), "camera".into());
+        let _flow = waits.begin(Resource::FlowEvaluation, &Owner::Flow("camera".into()).into());
+        let wait = waits.begin(Resource::StoreRead, &camera);
+        while !here.node.events().rejections().iter().any(|event| event.action == THROTTLED) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            here.node.events().sample_waits(&waits);
+        }
+        let get = async |path: &str| call("GET", format!("/api/v1/clients/{path}")).send(&here).await.1;
+        assert_eq!(get("camera").await["throttled"]["resource"], "store_read");
+        drop(wait);
+        assert!(get("camera").await.get("throttled").is_none());
+        let events = get("camera/events").await;
+        let names: Vec<_> = events.as_array().unwrap().iter().map(|event| &event["event"]).collect();
+        assert_eq!(names, ["throttled", "connected"]);
+    }
 
     fn dropped(at_ms: u64, reason: &str, count: u64, replicated: bool) -> ClientEventInfo {
         let dropped = Some(DropInfo { reason: reason.to_owned(), count, replicated });

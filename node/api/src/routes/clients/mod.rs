@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use accounting::Requester;
 use auth::Network;
 use axum::Json;
 use axum::extract::State;
@@ -26,7 +27,7 @@ use util::env;
 
 use self::ordered::{ClientOrder, Scan};
 use crate::ErrorKind;
-use crate::clients::{ClientFilter, ClientInfo, ClientPage, ConnectionInfo};
+use crate::clients::{ClientFilter, ClientInfo, ClientPage, ConnectionInfo, ThrottleInfo};
 use crate::error::ApiError;
 use crate::inquiry::{PageBudget, Part, Question, ask};
 use crate::members::{Names, member_of, named};
@@ -196,6 +197,7 @@ fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
         Version::V311 => "3.1.1",
         Version::V5 => "5.0",
     };
+    let stall = broker.node.waits.longest_stall(&Requester::client(conn.owner(), conn.client().into()));
     ConnectionInfo {
         address: Some(conn.peer()),
         username: conn.principal().map(|principal| principal.name.to_string()),
@@ -213,6 +215,10 @@ fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
         bytes_received: Some(traffic.bytes_received),
         messages_sent: Some(traffic.messages_sent),
         bytes_sent: Some(traffic.bytes_sent),
+        throttled: stall.map(|(resource, duration)| ThrottleInfo {
+            resource: resource.name().to_owned(),
+            for_ms: duration.as_millis() as u64,
+        }),
     }
 }
 

@@ -1,11 +1,11 @@
-//! Samples this node's alarms into its event log, and keeps alarms and administrative actions across restarts.
+//! Samples this node's alarms and waits into its event log, and keeps alarms and administrative actions across restarts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker::events::EventLog;
@@ -65,6 +65,18 @@ pub async fn run(node: Arc<Node>) {
             Err(error) => {
                 tracing::warn!(%error, path = %path.display(), "cannot write the event log; check the disk")
             }
+        }
+    }
+}
+
+/// Records who is throttled, once a second, for as long as the node exists.
+pub async fn sample_waits(node: Weak<Node>) {
+    let mut ticks = env::ticks(Duration::from_secs(1));
+    loop {
+        ticks.tick().await;
+        let Some(node) = node.upgrade() else { return };
+        if let Some(member) = node.member() {
+            node.events().sample_waits(&member.broker.node.waits);
         }
     }
 }

@@ -66,15 +66,8 @@ impl Series {
 
     /// Sets the value of the series with these label values, which are in the order of the label names.
     pub fn set_of<const N: usize>(&mut self, labels: [&str; N], value: impl Value) {
-        debug_assert_eq!(self.labels.len(), N);
-        let pair = |(name, value): (&&str, &str)| {
-            let mut pair = LabelPair::default();
-            pair.set_name((*name).to_owned());
-            pair.set_value(value.to_owned());
-            pair
-        };
         let mut metric = Metric::default();
-        metric.set_label(self.labels.iter().zip(labels).map(pair).collect());
+        metric.set_label(self.label_pairs(labels));
         if self.kind == MetricType::COUNTER {
             let mut counter = Counter::default();
             counter.set_value(value.value());
@@ -89,7 +82,25 @@ impl Series {
 
     /// Sets a histogram without labels.
     pub fn set_durations(&mut self, durations: &Durations) {
-        self.metrics.push(durations.histogram().metric());
+        self.set_durations_of([], durations);
+    }
+
+    /// Sets the histogram with these label values.
+    pub fn set_durations_of<const N: usize>(&mut self, labels: [&str; N], durations: &Durations) {
+        let mut metric = durations.histogram().metric();
+        metric.set_label(self.label_pairs(labels));
+        self.metrics.push(metric);
+    }
+
+    fn label_pairs<const N: usize>(&self, labels: [&str; N]) -> Vec<LabelPair> {
+        debug_assert_eq!(self.labels.len(), N);
+        let pair = |(name, value): (&&str, &str)| {
+            let mut pair = LabelPair::default();
+            pair.set_name((*name).to_owned());
+            pair.set_value(value.to_owned());
+            pair
+        };
+        self.labels.iter().zip(labels).map(pair).collect()
     }
 }
 

@@ -110,6 +110,28 @@ for (kind, count) in counts { to.set_of([kind.as_str()], count); }
             to.set(node.overload().reached(Level::Pause));
         },
     ),
+    Entry::histogram(
+        "rookery_throttle_duration_seconds",
+        "Time that work waited in a fair queue; work that starts at once is not counted",
+        |node, to| {
+            let Some(member) = node.member() else { return };
+            for resource in accounting::Resource::ALL {
+                to.set_durations_of([resource.name()], member.broker.node.waits.durations(resource));
+            }
+        },
+    )
+    .by(&["resource"]),
+    Entry::gauge(
+        "rookery_throttled_requesters",
+        "Clients, flows and API callers that have work waiting in a fair queue",
+        |node, to| {
+            let Some(member) = node.member() else { return };
+            for resource in accounting::Resource::ALL {
+                to.set_of([resource.name()], member.broker.node.waits.requesters(resource));
+            }
+        },
+    )
+    .by(&["resource"]),
     Entry::gauge(
         "rookery_memory_bytes",
         "Resident memory as measured by the overload controller",

@@ -3,6 +3,7 @@
 
 mod connections;
 mod table;
+mod throttling;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
@@ -17,6 +18,7 @@ use util::env;
 
 pub use self::connections::{ClientEvent, ConnectionHistory, Happened};
 use self::table::Table;
+pub use self::throttling::THROTTLED;
 use crate::tenants::Departed;
 
 const NAME_MAX_BYTES: usize = 256;
@@ -25,7 +27,7 @@ const TOPICS_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
-    /// A failed handshake or login, or a request that was invalid or exceeded a limit.
+    /// A failed handshake or login, or a request that was invalid, exceeded a limit or was throttled.
     #[default]
     Refusal,
     /// A request that the ACL denied.
@@ -119,6 +121,8 @@ pub struct EventLog {
     /// Anybody can cause these, so they cannot displace any others.
     unauthenticated: Mutex<Table>,
     clients: Mutex<Table>,
+    /// Separate, so that an overload does not displace denials.
+    throttled: Mutex<Table>,
     /// Alarms and administrative actions, which survive a restart.
     operations: Mutex<Table>,
     operations_version: AtomicU64,
@@ -189,18 +193,15 @@ impl EventLog {
     /// As [`Self::record`], for what services do all day. Each caller's repetitions are aggregated, and are not saved.
     pub(super) fn tally(&self, event: Event) {
         let key = self.hasher.hash_one((&event.user, &event.action, event.error.is_empty()));
-        let repeat = |known: &mut Event| {
-            *known = Event { count: known.count + 1, first_ms: known.first_ms, ..event.clone() }
-        };
-        let mut table = self.clients.lock();
-        if table.update(key, repeat).is_none() {
-            table.insert(key, key, event);
-        }
+        self.clients.lock().tally(key, key, event);
     }
 
-    /// Refusals, denials and tallies, in no particular order.
+    /// Refusals, denials, throttling and tallies, in no particular order.
     pub fn rejections(&self) -> Vec<Arc<Event>> {
-        [&self.unauthenticated, &self.clients].into_iter().flat_map(|table| table.lock().events()).collect()
+        [&self.unauthenticated, &self.clients, &self.throttled]
+            .into_iter()
+            .flat_map(|table| table.lock().events())
+            .collect()
     }
 
     /// What [`Self::record`] was given, in no particular order.
@@ -215,10 +216,17 @@ impl EventLog {
 
     pub(super) fn forget(&self, departed: &Departed) {
         // No `..`: see the tenant registry. The operations are the operator's.
-        let Self { connections, unauthenticated, clients, operations: _, operations_version: _, hasher: _ } =
-            self;
+        let Self {
+            connections,
+            unauthenticated,
+            clients,
+            throttled,
+            operations: _,
+            operations_version: _,
+            hasher: _,
+        } = self;
         connections.forget(departed);
-        for table in [unauthenticated, clients] {
+        for table in [unauthenticated, clients, throttled] {
             table.lock().remove_where(|event| departed.owns(&event.subject));
         }
     }

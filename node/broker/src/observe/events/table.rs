@@ -57,6 +57,16 @@ impl Table {
         self.sources.get(&source).is_some_and(|queue| queue.len() <= FAIR_SHARE)
     }
 
+    /// Adds an event, or counts it as a repetition of the one with this key, which it replaces.
+    pub fn tally(&mut self, source: u64, key: u64, event: Event) {
+        let repeat = |known: &mut Event| {
+            *known = Event { count: known.count + 1, first_ms: known.first_ms, ..event.clone() }
+        };
+        if self.update(key, repeat).is_none() {
+            self.insert(source, key, event);
+        }
+    }
+
     pub fn events(&self) -> Vec<Arc<Event>> {
         self.entries.values().map(|entry| entry.event.clone()).collect()
     }

@@ -16,6 +16,11 @@
   });
   const traffic = (messages?: number | null, size?: number | null) =>
     typeof messages === 'number' ? t.traffic(number(messages), bytes(size)) : none;
+  const throttled = $derived.by(() => {
+    if (!client.throttled) return none;
+    const { resource, for_ms } = client.throttled;
+    return t.waitingFor(t.resources[resource] ?? resource, duration(for_ms / 1000));
+  });
   /** What is known about the connection of a client that is away is nothing. */
   const connection = $derived(
     client.connected
@@ -38,6 +43,7 @@
           [t.inFlight, t.of(number(client.in_flight), number(client.window))],
           [t.unsent, bytes(client.unsent_bytes)],
           [t.behind, client.slow_ms ? duration(client.slow_ms / 1000) : t.keepsUp],
+          [t.throttled, throttled],
         ]
       : []),
     [t.waiting, number(client.queued)],

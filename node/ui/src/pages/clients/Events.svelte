@@ -13,6 +13,7 @@
   const tones: Record<string, 'good' | 'warn' | 'bad'> = {
     connected: 'good',
     taken_over: 'warn',
+    throttled: 'warn',
     refused: 'bad',
     denied: 'bad',
     rejected: 'bad',

@@ -32,6 +32,8 @@ export interface Client {
   bytes_received?: number | null;
   messages_sent?: number | null;
   bytes_sent?: number | null;
+  /** Present while its work is waiting in a fair queue. */
+  throttled?: { resource: string; for_ms: number };
 }
 
 /** Why somebody is banned, and for how long; `null`: until the ban is lifted. */

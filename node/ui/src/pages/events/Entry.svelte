@@ -13,7 +13,9 @@
   const tones = { refusal: 'bad', denial: 'bad', drop: 'warn', alarm: 'warn', admin: 'quiet' } as const;
   const { kind, action, subject, first_ms, last_ms } = $derived(event);
   const atMs = $derived(kind === 'alarm' ? first_ms : last_ms);
-  const isClient = $derived(kind !== 'drop' || !/^\$(share|queue|stream|flow)\//.test(subject));
+  const isClient = $derived(
+    kind === 'drop' ? !/^\$(share|queue|stream|flow)\//.test(subject) : !action.endsWith('_throttled'),
+  );
 </script>
 
 <li>

@@ -22,6 +22,13 @@ export default {
   waiting: 'Queued',
   lost: 'Dropped',
   behind: 'Lag',
+  throttled: 'Throttled',
+  waitingFor: (resource: string, time: string) => `Waiting ${time} for ${resource}`,
+  resources: {
+    log: 'the Raft log',
+    forward: 'the forward streams to other nodes',
+    store_read: 'reads of the message store',
+  } as Record<string, string | undefined>,
   why: 'Cause',
 
   all: 'All clients',
@@ -136,6 +143,7 @@ export default {
     rejected: 'rejected',
     refused: 'refused',
     dropped: 'dropped',
+    throttled: 'throttled',
   },
 
   queueOf: (count: string) => `Queued messages: ${count}`,

@@ -77,6 +77,7 @@ export default {
     log: 'Raft log and peer queues',
     store: 'Message store',
     logins: 'Login caches',
+    api: 'API responses',
   },
   unaccounted: 'Unaccounted',
   memoryLimit: 'Limit',

@@ -2,6 +2,11 @@
 export const causes = {
   'session resumed': '会话已恢复',
   'new session': '新建会话',
+  'the Raft log': '写入 Raft 日志',
+  'the forward streams to other nodes': '转发到其他节点',
+  'reads of the message store': '读取消息存储',
+  'flow evaluation': '数据流求值',
+  'memory for API requests': '分配 API 请求的内存',
   'the client sent DISCONNECT': '客户端发送了 DISCONNECT',
   'session taken over by another connection': '会话被另一连接接管',
   'this node closed the connection': '节点关闭了连接',
@@ -127,6 +132,14 @@ export const actions: Record<string, string | undefined> = {
   subscribe: '订阅',
   presubscribe: '自动订阅',
   will: '遗嘱',
+  throttled: '客户端被限流',
+  user_throttled: '用户被限流',
+  api_throttled: 'API 调用被限流',
+  tenant_throttled: '租户被限流',
+  stream_throttled: '消息流被限流',
+  queue_throttled: '队列被限流',
+  flow_throttled: '数据流被限流',
+  node_throttled: '节点任务被限流',
 };
 
 /** `cause` is passed in already translated. */
@@ -144,6 +157,11 @@ export const sentences: [RegExp, (parts: Record<string, string | undefined>) => 
   [
     /^(?<action>connection|publish|subscribe|presubscribe|will)(?<topics> .*?)?: (?<cause>.+)$/s,
     ({ action = '', topics = '', cause }) => `${actions[action]}${topics}：${cause}`,
+  ],
+  [
+    /^waiting (?<ms>\d+) ms for (?<cause>.+?)(?: \((?<clients>\d+) clients of this user are waiting\))?$/,
+    ({ ms, cause, clients }) =>
+      `等待${cause}，已持续 ${ms} 毫秒${clients ? `（该用户有 ${clients} 个客户端在等待）` : ''}`,
   ],
   [
     /^(?<scope>tenant|user) quota exceeded: (?<cause>\w+)$/,

@@ -13,6 +13,9 @@ const texts: typeof en = {
   waiting: '积压',
   lost: '已丢弃',
   behind: '滞后时长',
+  throttled: '限流',
+  waitingFor: (resource, time) => `等待${resource}，已持续 ${time}`,
+  resources: { log: '写入 Raft 日志', forward: '转发到其他节点', store_read: '读取消息存储' },
   why: '原因',
 
   all: '全部客户端',
@@ -120,6 +123,7 @@ const texts: typeof en = {
     rejected: '请求被拒',
     refused: '被拒绝',
     dropped: '消息丢弃',
+    throttled: '被限流',
   },
 
   queueOf: (count) => `积压消息：${count}`,

@@ -75,6 +75,7 @@ const texts: typeof en = {
     log: 'Raft 日志和节点间队列',
     store: '消息存储',
     logins: '登录缓存',
+    api: 'API 响应',
   },
   unaccounted: '未统计',
   memoryLimit: '上限',
