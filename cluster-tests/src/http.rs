@@ -81,7 +81,8 @@ pub fn send(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Re
     send_with_headers("", method, address, path, body)
 }
 
-fn send_with_headers(
+/// Like [`send`], with more header lines, each ending in CRLF.
+pub fn send_with_headers(
     headers: &str,
     method: &str,
     address: SocketAddr,

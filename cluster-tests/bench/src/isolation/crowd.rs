@@ -8,15 +8,13 @@ use cluster_tests::load::frames::lengths;
 use cluster_tests::load::{Link, low_priority, own_thread};
 use cluster_tests::mqtt::{self, AckKind, Transport, Version};
 use mio::{Events, Interest, Poll, Token};
-use socket2::{Domain, Socket, Type};
 
 use super::packets::{Packets, user_of};
-use super::site::Site;
+use super::site::{Site, SocketKind, open_socket};
 use super::tally::Tally;
 use super::workload::Crowd;
 
 const TICK: Duration = Duration::from_millis(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connections that may wait for their CONNACK.
 const CONNECTING_MAX: usize = 256;
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(500);
@@ -85,23 +83,16 @@ struct Driver<'a> {
 /// `index`: its place in the workload.
 pub fn run(site: Site<'_>, crowd: &Crowd, index: usize, schedule: Schedule) -> io::Result<Tally> {
     low_priority(own_thread());
-    let is_chosen = |transport: &&Transport| match transport {
-        Transport::Tcp(_) => crowd.choice("transport") == "tcp",
-        Transport::Ws(_) => crowd.choice("transport") == "ws",
-        Transport::Tls(_) => crowd.choice("transport") == "tls",
-        Transport::Wss(_) => crowd.choice("transport") == "wss",
-    };
     let habits = Habits {
         reading: crowd.choice("reading"),
         pace: crowd.choice("pace"),
         churn: crowd.choice("churn"),
         window: if crowd.choice("publish") == "none" { 0 } else { crowd.number("window") },
     };
-    let transports = if crowd.choice("node") == "leader" { site.leader_transports } else { site.transports };
     let mut driver = Driver {
         crowd,
         index,
-        target: *transports.iter().find(is_chosen).expect("a node has all transports"),
+        target: site.target(crowd),
         habits,
         packets: Packets::new(site, crowd, index),
         poll: Poll::new()?,
@@ -159,17 +150,9 @@ impl Driver<'_> {
     }
 
     fn connect(&mut self, number: usize, now: Instant) -> io::Result<Connection> {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        // Close with RST: without TIME_WAIT, the ports suffice for all clients.
-        socket.set_linger(Some(Duration::ZERO))?;
-        socket.set_tcp_nodelay(true)?;
-        if self.crowd.choice("socket") == "narrow" {
-            socket.set_recv_buffer_size(4_096)?;
-            socket.set_tcp_mss(1_400)?;
-        }
-        socket.connect_timeout(&self.target.address().into(), CONNECT_TIMEOUT)?;
-        socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-        let mut link = Link::open(self.target, socket.into())?;
+        let kind =
+            if self.crowd.choice("socket") == "narrow" { SocketKind::Narrow } else { SocketKind::Default };
+        let mut link = Link::open(self.target, open_socket(self.target, kind)?)?;
         self.poll.registry().register(
             link.polled()?,
             Token(number),

@@ -12,12 +12,22 @@ use super::site::Site;
 use super::tally::Tally;
 use super::workload::{Crowd, Workload};
 
+pub const USER: &str = "greedy";
 pub const TENANT: &str = "greedy";
 /// The API keys of the greedy tenant, which all call at once.
 const KEYS: usize = 8;
 
-/// Returns the secrets of the tenant's keys. From then on, the API refuses callers without a key.
-pub fn add_keys(site: Site<'_>) -> Vec<String> {
+/// The secrets of the API keys. `None` stands for calling without a key, in a cluster that has none.
+pub struct Keys {
+    pub root: Option<String>,
+    pub greedy: Vec<Option<String>>,
+}
+
+/// Creates keys if the workload has tenants. From then on, the API refuses callers without a key.
+pub fn add_keys(site: Site<'_>, workload: &Workload) -> Keys {
+    if !workload.has_tenants() {
+        return Keys { root: None, greedy: vec![None] };
+    }
     let body = |name: &str| json!({ "name": name, "role": "admin" }).to_string();
     let secret = |response| http::json(response)["secret"].as_str().expect("a secret").to_owned();
     let root = secret(http::post(site.api, "/api/v1/apikeys", &body("root")));
@@ -25,15 +35,20 @@ pub fn add_keys(site: Site<'_>) -> Vec<String> {
     let add = |number| {
         secret(http::request_with_key(&root, "POST", site.api, &path, &body(&format!("key{number}"))))
     };
-    (0..KEYS).map(add).collect()
+    let greedy = (0..KEYS).map(add).map(Some).collect();
+    Keys { root: Some(root), greedy }
 }
 
-pub fn prepare(site: Site<'_>, workload: &Workload) -> io::Result<()> {
-    let mut users = BTreeSet::new();
+pub fn users(site: Site<'_>, workload: &Workload) -> Vec<String> {
+    let mut users = BTreeSet::from([USER.to_owned()]);
     for (index, crowd) in workload.0.iter().enumerate() {
         users.extend((0..site.scaled(crowd.number("clients"))).map(|client| user_of(crowd, index, client)));
     }
-    for batch in Vec::from_iter(users).chunks(1_000) {
+    Vec::from_iter(users)
+}
+
+pub fn prepare(site: Site<'_>, workload: &Workload) -> io::Result<()> {
+    for batch in users(site, workload).chunks(1_000) {
         site.add_users(batch)?;
     }
     if workload.has("publish", "log/K") || workload.has("subscribe", "$stream/log@earliest") {
@@ -77,16 +92,7 @@ pub fn call_api(site: Site<'_>, key: Option<&str>, crowd: &Crowd, deadline: Inst
             "bans" => ("PUT", format!("bans/client/banned-{call}"), "{}".into()),
             listing => ("GET", listing.to_owned(), String::new()),
         };
-        let path = format!("/api/v1/{path}");
-        let response = match key {
-            Some(key) => http::request_with_key(key, method, site.api, &path, &body),
-            None => http::request(method, site.api, &path, &body),
-        };
-        match response {
-            Ok((200..300, _)) => tally.accepted += 1,
-            Ok((status, _)) => tally.refuse(format_args!("HTTP {status}")),
-            Err(error) => tally.refuse(error),
-        }
+        tally.count_response(site.request(key, method, &format!("/api/v1/{path}"), &body));
     }
     tally
 }

@@ -3,11 +3,14 @@
 
 mod bystander;
 mod crowd;
+mod fleet;
 mod greedy;
 mod monitor;
+mod operation;
 mod outcome;
 mod packets;
 mod rig;
+mod rollout;
 mod site;
 mod tally;
 mod workload;
@@ -38,6 +41,9 @@ pub struct Args {
     /// Run this workload instead, in the form that is printed for a failure.
     #[arg(long, conflicts_with_all = ["seed", "search_seconds", "write"])]
     workload: Option<Workload>,
+    /// Instead of a workload, check that a 1 GiB container admits the documented number of sessions.
+    #[arg(long, conflicts_with_all = ["seed", "search_seconds", "workload", "write"])]
+    capacity: bool,
     /// Always put the greedy user and the bystander in two tenants. By default, only some workloads do.
     #[arg(long)]
     tenants: bool,
@@ -64,6 +70,9 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Failures {
+    if args.capacity {
+        return fleet::check_capacity(args.scale());
+    }
     let (mut summary, mut failures, start) =
         (Table::new("seed", SUMMARY_HEADINGS), Vec::new(), Instant::now());
     let given = if args.seed.is_empty() { &[1] } else { &args.seed[..] };
@@ -90,6 +99,10 @@ pub fn run(args: &Args) -> Failures {
 }
 
 impl Args {
+    fn scale(&self) -> f64 {
+        f64::from(self.percent) / 100.0
+    }
+
     fn violated(&self, outcome: &Outcome) -> Vec<Oracle> {
         let checked = if self.check.is_empty() { Oracle::value_variants() } else { &self.check };
         checked.iter().copied().filter(|oracle| outcome.violates(*oracle)).collect()
@@ -99,7 +112,7 @@ impl Args {
     fn search(&self, seed: u64) -> io::Result<(Workload, Outcome)> {
         let (rng, name) = (&mut Rng::new(seed, 0), format!("seed-{seed}"));
         let place = |workload: Workload| if self.tenants { workload.in_tenants() } else { workload };
-        let mut workload = place(self.workload.clone().unwrap_or_else(|| Workload::draw(rng)));
+        let mut workload = place(self.workload.clone().unwrap_or_else(|| Workload::of_seed(seed, rng)));
         let mut outcome = self.trial(&workload, &name)?;
         for _ in 1..if self.workload.is_some() { 1 } else { self.trials } {
             if !self.violated(&outcome).is_empty() {
@@ -126,7 +139,7 @@ impl Args {
         println!("`{workload}`\n");
         // The harness panics if a cluster does not form, which must not cost the other seeds.
         let result = catch_unwind(AssertUnwindSafe(|| {
-            let mut rig = Rig::start(f64::from(self.percent) / 100.0)?;
+            let mut rig = Rig::start(workload, self.scale())?;
             let outcome = rig.run(workload, self.seconds);
             if let Some(directory) = &self.logs {
                 rig.save_logs(directory, name, outcome.as_ref().ok())?;

@@ -2,6 +2,7 @@
 
 use cluster_tests::mqtt::{self, Prop, Props, Publish, Version, Will, prop};
 
+use super::greedy;
 use super::site::{Site, login};
 use super::workload::Crowd;
 
@@ -31,7 +32,7 @@ fn qos_of(choice: &str) -> u8 {
 
 /// The user of a crowd's client.
 pub fn user_of(crowd: &Crowd, index: usize, client: usize) -> String {
-    if crowd.choice("user") == "own" { format!("greedy{index}-{client}") } else { "greedy".into() }
+    if crowd.choice("user") == "own" { format!("greedy{index}-{client}") } else { greedy::USER.into() }
 }
 
 impl<'a> Packets<'a> {

@@ -8,19 +8,22 @@ use cluster_tests::cluster::{Cluster, Setup};
 use cluster_tests::faults::ContainerLimits;
 use cluster_tests::mqtt::{Client, Publish};
 use cluster_tests::wait;
+use tempfile::TempDir;
 
-use super::bystander::{self, Bystander};
+use super::bystander::{self, Bystander, Profile};
 use super::crowd::{self, Schedule};
-use super::greedy;
+use super::fleet::Fleet;
 use super::monitor::{self, Sample, anonymous_bytes};
+use super::operation::{self, Operation};
 use super::outcome::{NodeOutcome, Outcome};
 use super::site::{Site, login};
 use super::tally::Tally;
 use super::workload::Workload;
+use super::{greedy, rollout};
 
 const NODES: usize = 3;
 /// Small, so that a workload reaches the limits within seconds.
-const LIMITS: ContainerLimits = ContainerLimits { memory_bytes: 384 << 20, volume_bytes: 1 << 30 };
+pub const LIMITS: ContainerLimits = ContainerLimits { memory_bytes: 384 << 20, volume_bytes: 1 << 30 };
 /// The limit that a node derives from its container.
 pub const MEMORY_LIMIT_BYTES: u64 = LIMITS.memory_bytes / 5 * 4;
 const SETTINGS: [&str; 4] = [
@@ -32,6 +35,7 @@ const SETTINGS: [&str; 4] = [
     "auth.no_match=allow",
 ];
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOW_DISK_IOPS: u32 = 40;
 
@@ -40,16 +44,24 @@ pub struct Rig {
     /// Node numbers: the first leader, the follower with the clients, and the spare follower.
     roles: [usize; NODES],
     scale: f64,
+    /// Declared after the cluster, so that it is removed once the nodes have stopped.
+    _archive: TempDir,
 }
 
 impl Rig {
-    pub fn start(scale: f64) -> io::Result<Self> {
-        let settings = SETTINGS.map(String::from).into();
+    pub fn start(workload: &Workload, scale: f64) -> io::Result<Self> {
+        let archive = tempfile::Builder::new().prefix("rookery-archive-").tempdir()?;
+        let mut settings = Vec::from(SETTINGS.map(String::from));
+        if workload.has("operation", "archive") {
+            settings.push(format!("archive.url=file://{}", archive.path().display()));
+            // The minimum, so that the leader uploads its whole state during the trial.
+            settings.push("archive.retention_s=10".into());
+        }
         let setup = Setup { container: Some(LIMITS), settings, ..Setup::default() };
         let mut cluster = Cluster::set_up(NODES, setup).map_err(io::Error::other)?;
         let leader = cluster.leader();
         let roles = [0, 1, 2].map(|offset| (leader - 1 + offset) % NODES + 1);
-        let rig = Rig { cluster, roles, scale };
+        let rig = Rig { cluster, roles, scale, _archive: archive };
         for filter in ["#", "$presence/#"] {
             rig.site().command(&["rules", "add", &format!("allow user * any {filter}")])?;
         }
@@ -82,32 +94,38 @@ impl Rig {
     pub fn run(&mut self, workload: &Workload, length: Duration) -> io::Result<Outcome> {
         let (site, cluster, first_term) = (self.site(), &self.cluster, self.term());
         let idle_bytes = self.roles.map(|i| anonymous_bytes(cluster.pid(i)));
-        let has_tenants = workload.has("tenant", "yes");
-        let within = |tenant| if has_tenants { site.add_tenant(tenant) } else { Ok(site) };
-        let calm = within("calm")?;
-        calm.add_users(&[bystander::USER.into()])?;
-        greedy::prepare(within(greedy::TENANT)?, workload)?;
-        let bystander = Bystander::start(calm)?;
-        let keys =
-            if has_tenants { greedy::add_keys(site).into_iter().map(Some).collect() } else { vec![None] };
+        let mut fleet = Fleet::new(site, workload);
+        let (profile, keys) = Self::declare(site, workload, fleet)?;
+        let is_full = workload.has("state", "full");
+        if is_full {
+            fleet.fill(site)?;
+        }
+        let bystander = Bystander::start(site, profile)?;
         let monitors = self.roles.map(|i| monitor::watch(cluster.pid(i), cluster.api(i)));
+        let has_rollout = workload.has("operation", "rollout");
+        let rollout = has_rollout.then(|| rollout::run(site, &workload.0[0])).transpose()?;
         let is_disk_slow = workload.has("spare_disk", "slow");
         site.spare.throttle_writes(is_disk_slow.then_some(SLOW_DISK_IOPS)).map_err(io::Error::other)?;
 
         // By role. Unlike the metrics, this is available from a stalled node.
         let mut peaks = [0; NODES];
         let schedule = Schedule { begin: Instant::now(), length };
-        let greedy: io::Result<Vec<Tally>> = thread::scope(|scope| {
+        let operation = Operation { site, keys: &keys, fleet, end: schedule.at(1.0) };
+        let operation_name = workload.operation().filter(|name| *name != "rollout");
+        let tallies: io::Result<Vec<Tally>> = thread::scope(|scope| {
             let mut threads = Vec::new();
             for (index, crowd) in workload.0.iter().enumerate() {
                 threads.push(scope.spawn(move || crowd::run(site, crowd, index, schedule)));
-                for key in keys.iter().filter(|_| crowd.choice("api") != "none") {
+                for key in keys.greedy.iter().filter(|_| crowd.choice("api") != "none") {
                     threads.push(
                         scope.spawn(move || {
                             Ok(greedy::call_api(site, key.as_deref(), crowd, schedule.at(1.0)))
                         }),
                     );
                 }
+            }
+            if let Some(name) = operation_name {
+                threads.push(scope.spawn(move || operation.run(name)));
             }
             // All connections end with the workload, and what follows from that is measured too.
             while Instant::now() < schedule.at(1.1) || !threads.iter().all(|thread| thread.is_finished()) {
@@ -123,6 +141,8 @@ impl Rig {
         let mut samples = monitors.map(|monitor| monitor.stop());
         // A node whose disk is slow may withdraw, as long as the others serve.
         samples[2].has_lost_lease &= !is_disk_slow;
+        let is_alive = self.roles.iter().all(|i| anonymous_bytes(cluster.pid(*i)) > 0);
+        let recovery = is_alive.then(|| self.await_recovery());
         let bystander = bystander.finish();
         let terms = samples.iter().filter_map(|samples| samples.last.metric("rookery_term"));
         let elections = terms.fold(self.term(), u64::max).saturating_sub(first_term);
@@ -140,7 +160,56 @@ impl Rig {
             });
         }
         let restart = nodes.iter().all(|node| node.exit.is_none()).then(|| self.restart_all());
-        Ok(Outcome { nodes, elections, bystander, greedy: greedy?, restart })
+        let mut greedy = tallies?;
+        let operation = if operation_name.is_some() { greedy.pop() } else { None };
+        Ok(Outcome {
+            workload: workload.clone(),
+            nodes,
+            elections,
+            bystander,
+            greedy,
+            operation,
+            rollout,
+            fleet: is_full.then_some(fleet),
+            recovery,
+            restart,
+        })
+    }
+
+    /// Creates the tenants, users, streams, flows and keys of a workload.
+    fn declare(site: Site<'_>, workload: &Workload, fleet: Fleet) -> io::Result<(Profile, greedy::Keys)> {
+        let within = |tenant| if workload.has_tenants() { site.add_tenant(tenant) } else { Ok(site) };
+        let calm_site = within("calm")?;
+        calm_site.add_users(&[bystander::USER.into()])?;
+        let greedy_site = within(greedy::TENANT)?;
+        greedy::prepare(greedy_site, workload)?;
+        if let Some(name) = workload.operation() {
+            operation::prepare(greedy_site, name)?;
+        }
+        if workload.has("state", "full") {
+            site.add_users(&fleet.users())?;
+        }
+        let bystander_site = if workload.has("bystander", "greedy") { greedy_site } else { calm_site };
+        let profile = Profile::declare(bystander_site, workload)?;
+        Ok((profile, greedy::add_keys(site, workload)))
+    }
+
+    /// Returns how long it took until every node had served a new client with a clean session.
+    fn await_recovery(&self) -> io::Result<Duration> {
+        let start = Instant::now();
+        for i in self.roles {
+            let options = login(bystander::USER, format_args!("newcomer-{i}"));
+            let mut last_error = String::from("too slow");
+            let subscribed = wait::within(RECOVERY_TIMEOUT.saturating_sub(start.elapsed()), || {
+                let result = bystander::subscribed(self.cluster.mqtt(i), &options, "newcomer");
+                result.map_err(|error| last_error = error.to_string()).ok()
+            });
+            if subscribed.is_none() || start.elapsed() > RECOVERY_TIMEOUT {
+                let message = format!("n{i} served no new client within {RECOVERY_TIMEOUT:?}: {last_error}");
+                return Err(io::Error::other(message));
+            }
+        }
+        Ok(start.elapsed())
     }
 
     /// Returns the most memory that a node took.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
+use std::io;
+use std::iter::Sum;
 
 use cluster_tests::report::thousands;
 
@@ -25,8 +27,34 @@ impl Tally {
         }
     }
 
+    pub fn count_response(&mut self, status: io::Result<u16>) {
+        match status {
+            Ok(200..300) => self.accepted += 1,
+            Ok(status) => self.refuse(format_args!("HTTP {status}")),
+            Err(error) => self.refuse(error),
+        }
+    }
+
     pub fn refused(&self) -> u64 {
         self.refusals.values().sum()
+    }
+
+    pub fn reasons(&self) -> impl Iterator<Item = &str> {
+        self.refusals.keys().map(String::as_str)
+    }
+}
+
+impl Sum for Tally {
+    fn sum<I: Iterator<Item = Self>>(tallies: I) -> Self {
+        let mut sum = Tally::default();
+        for Tally { accepted, received, refusals } in tallies {
+            sum.accepted += accepted;
+            sum.received += received;
+            for (reason, count) in refusals {
+                *sum.refusals.entry(reason).or_default() += count;
+            }
+        }
+        sum
     }
 }
 

@@ -14,7 +14,7 @@ const CROWDS_MAX: usize = 3;
 
 struct Dimension {
     name: &'static str,
-    /// The chance that a drawn crowd has another choice than the first.
+    /// The chance that a drawn crowd has another choice than the first. 0: only [`VARIANTS`] set it.
     percent: usize,
     /// The first is the simplest. Numbers ascend.
     choices: &'static [&'static str],
@@ -96,6 +96,17 @@ const DIMENSIONS: &[Dimension] = &[
     // These apply to the whole workload if any crowd has them.
     Dimension::new("tenant", 15, &["no", "yes"]),
     Dimension::new("spare_disk", 4, &["normal", "slow"]),
+    Dimension::new("state", 0, &["empty", "full"]),
+    Dimension::new("operation", 0, &["none", "backup", "archive", "groups", "rollout", "export", "flows"]),
+    Dimension::new("bystander", 0, &["separate", "greedy"]),
+];
+
+/// The choices that a seed adds to its crowds. Seeds cycle through the three lists, and through each list, so that a
+/// short range covers all of them. No random number is consumed, so a new variant changes no seed's crowds.
+const VARIANTS: [&[&str]; 3] = [
+    &["state=full operation=groups", "state=full operation=backup", "state=full operation=archive"],
+    &["bystander=greedy"],
+    &["operation=rollout", "operation=export", "operation=flows", ""],
 ];
 
 /// The index of its choice in each of the [`DIMENSIONS`].
@@ -110,7 +121,7 @@ impl Crowd {
     fn draw(rng: &mut Rng) -> Self {
         Self(std::array::from_fn(|at| {
             let Dimension { percent, choices, .. } = DIMENSIONS[at];
-            if rng.chance(percent) { 1 + rng.below(choices.len() - 1) } else { 0 }
+            if percent > 0 && rng.chance(percent) { 1 + rng.below(choices.len() - 1) } else { 0 }
         }))
     }
 
@@ -121,6 +132,19 @@ impl Crowd {
 
     pub fn number(&self, name: &str) -> usize {
         self.choice(name).parse().expect("a scalable dimension")
+    }
+
+    /// Applies choices of the form `NAME=CHOICE NAME=CHOICE`.
+    fn set(&mut self, text: &str) -> Result<(), String> {
+        for word in text.split_whitespace() {
+            let (name, choice) = word.split_once('=').ok_or(format!("write {word:?} as NAME=CHOICE"))?;
+            let names = || DIMENSIONS.iter().map(|dimension| dimension.name).collect::<Vec<_>>().join(", ");
+            let at = position(name).ok_or_else(|| format!("{name:?} is none of {}", names()))?;
+            let choices = DIMENSIONS[at].choices;
+            let found = choices.iter().position(|known| *known == choice);
+            self.0[at] = found.ok_or_else(|| format!("{name} is one of {}", choices.join(", ")))?;
+        }
+        Ok(())
     }
 
     fn fits(&self) -> bool {
@@ -135,7 +159,19 @@ impl Crowd {
 pub struct Workload(pub Vec<Crowd>);
 
 impl Workload {
-    pub fn draw(rng: &mut Rng) -> Self {
+    /// Draws the crowds from `rng`, and adds the seed's variant.
+    pub fn of_seed(seed: u64, rng: &mut Rng) -> Self {
+        let mut workload = Self::draw(rng);
+        let variants = VARIANTS[seed as usize % VARIANTS.len()];
+        let variant = variants[seed as usize / VARIANTS.len() % variants.len()];
+        workload.0[0].set(variant).expect("a valid variant");
+        if workload.has("bystander", "greedy") {
+            workload.0.iter_mut().for_each(|crowd| crowd.set("user=shared").expect("a valid choice"));
+        }
+        workload
+    }
+
+    fn draw(rng: &mut Rng) -> Self {
         loop {
             let workload = Self((0..=rng.below(CROWDS_MAX)).map(|_| Crowd::draw(rng)).collect());
             let has = |name| workload.0.iter().any(|crowd| crowd.choice(name) != "none");
@@ -147,13 +183,32 @@ impl Workload {
 
     /// The same, with the greedy user and the bystander in a tenant each.
     pub fn in_tenants(mut self) -> Self {
-        self.0[0].0[position("tenant").expect("a dimension")] = 1;
+        self.0[0].set("tenant=yes").expect("a valid choice");
         self
     }
 
     /// Whether any crowd has this choice.
     pub fn has(&self, name: &str, choice: &str) -> bool {
         self.0.iter().any(|crowd| crowd.choice(name) == choice)
+    }
+
+    /// Flows always get tenants: outside one, each flow is an owner with its own share.
+    pub fn has_tenants(&self) -> bool {
+        self.has("tenant", "yes") || self.has("operation", "flows")
+    }
+
+    pub fn operation(&self) -> Option<&'static str> {
+        self.0.iter().map(|crowd| crowd.choice("operation")).find(|choice| *choice != "none")
+    }
+
+    /// The number of peers that the bystander shares a fair queue with: the clients of its own user, or else the users
+    /// outside tenants.
+    pub fn competitors(&self) -> usize {
+        let competes = |crowd: &&Crowd| match crowd.choice("user") {
+            "shared" => self.has("bystander", "greedy"),
+            _ => self.has("bystander", "greedy") || !self.has_tenants(),
+        };
+        self.0.iter().filter(competes).map(|crowd| crowd.number("clients")).sum()
     }
 
     fn fits(&self) -> bool {
@@ -163,10 +218,11 @@ impl Workload {
 
     /// A variant that goes further: two of its numbers grow, or it makes another choice.
     pub fn pushed(&self, rng: &mut Rng) -> Self {
+        let drawn = DIMENSIONS.iter().take_while(|dimension| dimension.percent > 0).count();
         loop {
             let mut pushed = self.clone();
             for _ in 0..2 {
-                let (crowd, at) = (rng.below(self.0.len()), rng.below(DIMENSIONS.len()));
+                let (crowd, at) = (rng.below(self.0.len()), rng.below(drawn));
                 let (dimension, choice) = (&DIMENSIONS[at], &mut pushed.0[crowd].0[at]);
                 if dimension.is_scalable() {
                     *choice = (*choice + 1).min(dimension.choices.len() - 1);
@@ -238,16 +294,7 @@ impl FromStr for Workload {
     fn from_str(text: &str) -> Result<Self, String> {
         let parse = |text: &str| {
             let mut crowd = Crowd([0; DIMENSIONS.len()]);
-            for word in text.split_whitespace() {
-                let (name, choice) = word.split_once('=').ok_or(format!("write {word:?} as NAME=CHOICE"))?;
-                let names =
-                    || DIMENSIONS.iter().map(|dimension| dimension.name).collect::<Vec<_>>().join(", ");
-                let at = position(name).ok_or_else(|| format!("{name:?} is none of {}", names()))?;
-                let choices = DIMENSIONS[at].choices;
-                let found = choices.iter().position(|known| *known == choice);
-                crowd.0[at] = found.ok_or_else(|| format!("{name} is one of {}", choices.join(", ")))?;
-            }
-            Ok(crowd)
+            crowd.set(text).map(|()| crowd)
         };
         text.split(';').map(parse).collect::<Result<_, _>>().map(Self)
     }
@@ -261,11 +308,33 @@ mod tests {
     fn a_description_replays_its_workload() {
         for seed in 0..200 {
             let rng = &mut Rng::new(seed, 0);
-            let workload = Workload::draw(rng).pushed(rng);
+            let workload = Workload::of_seed(seed, rng).pushed(rng);
             assert!(workload.fits());
             assert_eq!(workload.to_string().parse(), Ok(workload));
         }
         assert_eq!("retain=maybe".parse::<Workload>(), Err("retain is one of no, yes".into()));
+    }
+
+    fn of_seed(seed: u64) -> Workload {
+        Workload::of_seed(seed, &mut Rng::new(seed, 0))
+    }
+
+    #[test]
+    fn thirty_seeds_split_into_thirds_and_cover_every_operation() {
+        let count = |name, choice| (1..=30).filter(|seed| of_seed(*seed).has(name, choice)).count();
+        assert_eq!(count("state", "full"), 10);
+        assert_eq!(count("bystander", "greedy"), 10);
+        for operation in DIMENSIONS[position("operation").expect("a dimension")].choices {
+            assert!(count("operation", operation) >= 2, "{operation}");
+        }
+    }
+
+    /// Recorded seeds are regression tests only while they keep their meaning.
+    #[test]
+    fn a_seed_keeps_its_crowds() {
+        let crowd = "clients=1 will=plain subscribe=site/0/status reading=unacknowledged publish=site/N/status \
+                     topics=4000 bytes=1000 window=10 leave=will";
+        assert_eq!(of_seed(26).to_string(), format!("{crowd} operation=rollout"));
     }
 
     #[test]
