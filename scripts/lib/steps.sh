@@ -6,16 +6,17 @@ QUICK_STEPS=(format ignored clippy changed failover)
 CI_STEPS=(prerequisites format ignored build background install-servers python deny gate bench ui chat workers readme)
 CI_STEPS+=(helm-lint helm servers cluster workloads clippy seeds timing)
 RELEASE_STEPS=(tools packaging checkov release upgrade compatibility helm-scenarios microbenchmarks instructions)
-RELEASE_STEPS+=(vendored-openssl minimal sharing docs simulation fixed-seeds)
+RELEASE_STEPS+=(vendored-openssl minimal sharing docs simulation full-workloads fixed-seeds)
 
 # The simulation comes first: its build ends on one core, which would leave the other idle at the end of a run.
 BACKGROUND_STEPS=(seeds clippy)
 # These assert on wall-clock time, so no other run of scripts/test may be using the machine.
-EXCLUSIVE_STEPS=(timing release upgrade compatibility microbenchmarks fixed-seeds attack)
+EXCLUSIVE_STEPS=(timing release upgrade compatibility microbenchmarks full-workloads fixed-seeds attack)
 STEPS_WITHOUT_KAFKA=("${DEFAULT_STEPS[@]}" "${QUICK_STEPS[@]}")
 STEPS_WITH_BENCH=(bench workloads)
 STEPS_WITH_ARGUMENTS=(changed failover unit conformance core bench ui chat helm servers cluster workloads timing release)
 STEPS_WITH_ARGUMENTS+=(upgrade compatibility microbenchmarks instructions vendored-openssl docs packaging clients attack)
+STEPS_WITH_ARGUMENTS+=(full-workloads)
 
 # The modules of cluster-tests/tests/cluster/ that prove the claims of README.md.
 CORE_MODULES=(access backup cut_off durability failover membership partitions pauses stale_api streams)
@@ -187,21 +188,35 @@ workers_lint() {
         "$chat/node_modules/.bin/tsc" -p cluster-tests/clients/workers.tsconfig.json
 }
 
-# Runs a few generated workloads. A test build is too slow for the other oracles.
-workloads() {
-    local logs
+# STEP: records a skip and fails, unless this host can run nodes in containers.
+require_containers() {
     if [ "$(id -u)" != 0 ] || ! losetup --find >/dev/null 2>&1 ||
         ! [[ -w /sys/fs/cgroup/memory || -w /sys/fs/cgroup/cgroup.procs ]]; then
-        cluster-tests/skip --unsupported-host workloads 'needs root, cgroups and loop devices'
-        return
+        cluster-tests/skip --unsupported-host "$1" 'needs root, cgroups and loop devices'
+        return 1
     fi
+}
+
+# Runs one generated workload of each kind. A test build is too slow for the other oracles.
+workloads() {
+    local logs
+    require_containers workloads || return 0
     build_nodes && logs=$(mktemp -dt rookery-workloads-XXXXXX) || return
     if ! ROOKERY_BIN=$target/debug/rookery "$target/debug/bench" isolation --seed "${1:-1,2,3}" --trials 1 --shrink 0 \
-        --percent 2 --seconds 3 --check alive,memory,complete,restart --logs "$logs"; then
+        --percent 2 --seconds 3 --check alive,memory,complete,delivered,recovery,restart --logs "$logs"; then
         printf "The nodes' logs are kept in %s. To rerun one seed: %s workloads SEED\n" "$logs" "$ROOKERY_TEST_COMMAND"
         return 1
     fi
     rm -r "$logs"
+}
+
+# The release rule: thirty workloads at full scale with every oracle, and the capacity of a 1 GiB container.
+full_workloads() {
+    local status=0
+    require_containers full-workloads || return 0
+    scripts/bench isolation --seed "${1:-$(seq -s , 30)}" --shrink 0 "${@:2}" || status=1
+    if [ $# = 0 ]; then scripts/bench isolation --capacity || status=1; fi
+    return $status
 }
 
 # Runs a script that tests with a browser, and builds the nodes unless its arguments need none.
@@ -358,6 +373,7 @@ step minimal          code                   cargo clippy --locked -p rookery --
 step sharing          code                   node/broker/valgrind/sharing
 step docs             everything             documentation
 step simulation       simulation             scripts/simulate 200
+step full-workloads   bench                  full_workloads
 step fixed-seeds      everything             scripts/search --replay
 # Not part of `all`, whose step `release` runs the same tests.
 step clients          everything             clients
