@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::backlog::{MIB, Series, connect, short_log, stored_bytes};
 use cluster_tests::cluster::cli::{rookery, run_json};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
-use cluster_tests::expected::{FEATURE_LEVEL, SERVING_LEVEL};
+use cluster_tests::expected::{FEATURE_LEVEL, PREVIOUS_LEVEL};
 use cluster_tests::failover::Load;
 use cluster_tests::mqtt::{Client, Options, Version, Will};
 use cluster_tests::servers::{Answer, Hook};
@@ -214,7 +214,7 @@ struct Rollout {
 impl Rollout {
     fn start(release: &Path) -> Self {
         let cluster = start_cluster(release, "\n[flows]\nallowed_networks = [\"127.0.0.1\"]\n");
-        expect_feature_level(&cluster, SERVING_LEVEL);
+        expect_feature_level(&cluster, PREVIOUS_LEVEL);
         let tenant = Tenant::declare(&cluster);
         let offline = Options::v5("offline").persistent();
         let mut client = connect(cluster.mqtt(1), &offline);
@@ -398,13 +398,13 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
     // Until the level is raised, the previous release can open the snapshot, log and store that this build wrote.
     force_snapshot(&rollout.cluster, first, &mut rollout.backlog);
     rollout.switch(first, &previous);
-    expect_feature_level(&rollout.cluster, SERVING_LEVEL);
+    expect_feature_level(&rollout.cluster, PREVIOUS_LEVEL);
     rollout.switch(first, &current);
 
     // A new leader with an old follower.
     rollout.switch(second, &current);
     rollout.crash(last);
-    expect_feature_level(&rollout.cluster, SERVING_LEVEL);
+    expect_feature_level(&rollout.cluster, PREVIOUS_LEVEL);
 
     rollout.switch(last, &current);
     expect_feature_level(&rollout.cluster, FEATURE_LEVEL);
@@ -416,7 +416,7 @@ fn a_rolling_upgrade_from_the_previous_release_loses_nothing() {
     rollout.crash(second);
     expect_feature_level(&rollout.cluster, FEATURE_LEVEL);
     let mut cluster = rollout.verify();
-    println!("feature level {SERVING_LEVEL} before, {FEATURE_LEVEL} after");
+    println!("feature level {PREVIOUS_LEVEL} before, {FEATURE_LEVEL} after");
 
     // Too late to roll back: the previous release must exit, and leave its data usable.
     stop_and_replace(&mut cluster, last, &previous);
@@ -434,17 +434,17 @@ fn api_keys_keep_their_scope_through_an_upgrade_and_a_rollback() {
     let previous = previous_release();
     let current = binary();
     let mut cluster = start_cluster(&previous, "");
-    expect_feature_level(&cluster, SERVING_LEVEL);
+    expect_feature_level(&cluster, PREVIOUS_LEVEL);
     let mut backlog = Series::new(1);
     backlog.session(cluster.mqtt(1));
     let mut keys = ApiKeys::declare(cluster.api(1));
     keys.exercise(&cluster, 1);
 
     for (i, release, level) in [
-        (1, &current, SERVING_LEVEL),
-        (1, &previous, SERVING_LEVEL),
-        (1, &current, SERVING_LEVEL),
-        (2, &current, SERVING_LEVEL),
+        (1, &current, PREVIOUS_LEVEL),
+        (1, &previous, PREVIOUS_LEVEL),
+        (1, &current, PREVIOUS_LEVEL),
+        (2, &current, PREVIOUS_LEVEL),
         (3, &current, FEATURE_LEVEL),
         // From a snapshot of the new level.
         (3, &current, FEATURE_LEVEL),

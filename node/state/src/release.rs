@@ -7,12 +7,13 @@ pub const V0_1_SECOND: u32 = 10;
 pub const V0_1_THIRD: u32 = 15;
 pub const V0_2: u32 = 16;
 pub const V0_3: u32 = 17;
+pub const V0_4: u32 = 18;
 
 /// The level that this build understands.
-pub const FEATURE_LEVEL: u32 = V0_3;
+pub const FEATURE_LEVEL: u32 = V0_4;
 
-/// The lowest level at which a node serves clients: that of the previous release. Below it, a node only takes part in
-/// Raft until the level is raised, so nothing outside this crate handles older levels.
+/// The lowest level at which a node serves clients. Below it, a node only takes part in Raft until the level is raised,
+/// so nothing outside this crate handles older levels.
 pub const SERVING_LEVEL: u32 = V0_2;
 
 /// Data of a development build whose level lies between those of two releases. Replaying it by the rules of the earlier
