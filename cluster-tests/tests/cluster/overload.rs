@@ -10,7 +10,7 @@ use cluster_tests::login::{QUOTA_EXCEEDED, UNAVAILABLE_3, USE_ANOTHER_SERVER, co
 use cluster_tests::mqtt::{Client, Options, Version};
 use cluster_tests::reconnect::{self, Plan};
 use cluster_tests::wait::eventually;
-use cluster_tests::{fresh, login};
+use cluster_tests::{fresh, http, login};
 
 const SOON: Duration = Duration::from_secs(20);
 fn v5() -> Options {
@@ -155,6 +155,28 @@ fn a_node_short_of_memory_refuses_growth_and_new_clients_but_resumes_sessions() 
     reload_memory_limit(&mut cluster, 1 << 40);
     let mut client = eventually("a new client connects", SOON, || Client::connect(node, &v5()).ok());
     assert_eq!(client.retain("new", "1", 1).expect("PUBACK"), 0);
+}
+
+#[test]
+fn a_node_short_of_memory_refuses_definitions_but_not_bans_or_removals() {
+    let mut cluster = Cluster::start_with(1, "[limits]\nmax_memory_bytes = 1_000_000_000_000\n");
+    reload_memory_limit(&mut cluster, 1 << 20);
+    let api = cluster.api(1);
+    let group = format!(r#"{{"subscriptions": ["{}"]}}"#, "x".repeat(900));
+    let put = |path: &str, body: &str| http::put(api, path, body).expect("a response");
+    let mut added = 0;
+    let refusal = eventually("a group is refused", Duration::from_secs(60), || {
+        let (status, body) = put(&format!("/api/v1/groups/g{added}"), &group);
+        added += usize::from(status < 300);
+        (status == 409).then_some(body)
+    });
+    assert!(refusal.contains("limits.max_memory_bytes"), "{refusal}");
+    assert!(cluster.metric(1, "rookery_state_refused_total") >= 1.0);
+    assert!(put("/api/v1/bans/user/mallory", "{}").0 < 300);
+    assert!(http::delete(api, "/api/v1/groups/g0").expect("a response").0 < 300);
+
+    reload_memory_limit(&mut cluster, 1 << 40);
+    eventually("a group is added", SOON, || (put("/api/v1/groups/last", &group).0 < 300).then_some(()));
 }
 
 #[test]

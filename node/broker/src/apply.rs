@@ -211,6 +211,11 @@ impl Applier {
                     broker.quotas.note_refused(&refusal, count);
                 }
             }
+            Effect::OutOfMemory { owner, what, count } => {
+                if origin == local.me {
+                    broker.admission.note_refused(count, &owner, what);
+                }
+            }
             // `Backlogs::append` has stored it.
             Effect::Store(record) => {
                 broker.streams.appended(&record);

@@ -86,6 +86,7 @@ impl Broker {
             crowds.report(&self.node, &self.index);
             self.admission.report_budget();
             self.admission.observe();
+            self.admission.grant_credit();
             self.node.log.flush_deferred();
             self.node.drops.report();
         }

@@ -233,6 +233,8 @@ pub enum Command {
         sink: crate::Sink,
         messages: Vec<Arc<Message>>,
     },
+    /// Replaces the limits of the [state credit](crate::StateCredit).
+    Credit(crate::CreditLimits),
 }
 
 impl Command {
@@ -246,6 +248,7 @@ impl Command {
             | Self::WallClock { .. }
             | Self::Date(_)
             | Self::StateBudget(_)
+            | Self::Credit(_)
             | Self::Archive(crate::ArchiveCommand::Report(_)) => true,
             _ => false,
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use mqtt::Message;
 use smallvec::SmallVec;
 
@@ -84,6 +85,8 @@ pub enum Effect {
     Jobs(Assignment),
     /// A quota has refused `count` requests or messages. The origin counts them.
     OverQuota { refusal: QuotaRefusal, count: u64 },
+    /// The state credit did not cover `count` items of the kind `what`. The origin counts them.
+    OutOfMemory { owner: Owner, what: &'static str, count: u64 },
 }
 
 impl Effect {

@@ -7,7 +7,7 @@
 //! The whole state
 //!   listing       listings for operators, almost without a lock
 //!   snapshot      freezes, writes and loads a state
-//!   machine       `State`: dispatches commands, answers queries, and restores a backup
+//!   machine       `State`: admits and dispatches commands, answers queries, and restores a backup
 //! Logic that spans parts
 //!   apply         the command handlers, and the admission of publishes
 //!   survey        walks frozen backlogs and reads the store: paging, eviction, the disk budget
@@ -102,6 +102,7 @@ pub use cluster::Cluster;
 pub use cluster::archive::{ArchiveCommand, ArchiveReport, ArchiveState};
 pub use cluster::clock::ClockReport;
 pub use cluster::credentials::ApiCredential;
+pub use cluster::credit::{CreditLimits, StateCredit};
 pub use cluster::drain::Drain;
 pub use cluster::nodes::{NodeInfo, NodeStatus};
 pub use cluster::over_share::OverShare;

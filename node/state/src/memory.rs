@@ -1,6 +1,7 @@
 //! How much memory the state takes, and how much a request would add to it.
 //!
-//! The parts count their bytes as they change. The counts are derived: no snapshot has them, and `apply` never reads them.
+//! The parts count their bytes as they change. The counts are derived: no snapshot has them. `apply` never reads the
+//! totals, but it does read costs and owners' charges, so changing one of those needs a feature level.
 
 use mqtt::Publication;
 use mqtt::topic::{has_wildcard, parse_share};

@@ -78,10 +78,9 @@ pub enum Unchanged {
     Full,
     #[error("the name already exists")]
     Exists,
-    /// Decided before the change is proposed.
     #[error(
-        "the memory for sessions and subscriptions is exhausted: remove unused sessions, or raise \
-         limits.max_memory_bytes"
+        "the memory for sessions, subscriptions and settings is exhausted: remove unused ones, or raise \
+         limits.max_memory_bytes on the smallest node"
     )]
     NoMemory,
     #[error("{0}")]

@@ -1,6 +1,8 @@
 //! Admission of lasting state. A request that would grow the state reserves the memory before it is proposed, and holds the
-//! reservation until it is applied. Memory differs between nodes, so `apply` cannot decide this.
+//! reservation until it is applied. Growth that no proposer reserves is admitted by `apply`, against the credit
+//! that one node grants.
 
+mod credit;
 mod overdraft;
 
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use state::{
 };
 use util::rate_limit::RateLimit;
 
+use self::credit::Grant;
 use self::overdraft::Overdraft;
 use crate::index::IndexLock;
 use crate::index::filters::Filters;
@@ -135,6 +138,7 @@ pub struct StateAdmission {
     refused: AtomicU64,
     warnings: RateLimit,
     reports: RateLimit,
+    grants: RateLimit,
 }
 
 impl StateAdmission {
@@ -152,6 +156,7 @@ impl StateAdmission {
             refused: AtomicU64::default(),
             warnings: RateLimit::new(WARNING_INTERVAL_MS),
             reports: RateLimit::new(REPORT_INTERVAL_MS),
+            grants: RateLimit::new(REPORT_INTERVAL_MS),
         })
     }
 
@@ -196,7 +201,29 @@ impl StateAdmission {
         }
     }
 
-    /// Reserves for a batch of users: for all of them or for none.
+    /// Converts the free budget into [state credit](state::StateCredit), if that has changed. One node does it for all,
+    /// because the views of two would keep overwriting each other.
+    pub(crate) fn grant_credit(&self) {
+        let is_due = self.node.may_acknowledge()
+            && self.node.state().cluster().checks_state_growth()
+            && self.node.is_chosen_for("state-credit")
+            && self.grants.permit().is_some();
+        if !is_due {
+            return;
+        }
+        let state = self.node.state();
+        let local = self.index.read().heap_bytes() as u64;
+        let budget = Budget::new(&self.node.memory.usage(), &state, self.node.me, local);
+        let overdraft = self.granting.lock().lasting.room(0, self.overdrawn.held_by_owner());
+        let grant = Grant::new(&budget, overdraft, state.definition_bytes() as u64);
+        let limits = grant.limits_if_changed(state.cluster().state_credit());
+        drop(state);
+        if let Some(limits) = limits {
+            self.node.log.submit(Proposal::of_node(Command::Credit(limits)), drop);
+        }
+    }
+
+    /// Reserves for a batch of users: for all of them or for none. Below feature level 18, nothing else checks them.
     ///
     /// # Errors
     /// The smallest node lacks the memory.

@@ -76,6 +76,7 @@ impl Traits {
             | Command::Room { .. }
             | Command::Pressure(_)
             | Command::StateBudget(_)
+            | Command::Credit(_)
             | Command::OverShare(_)
             | Command::Archive(_)
             | Command::Flush { .. }

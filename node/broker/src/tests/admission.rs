@@ -61,6 +61,42 @@ async fn a_batch_of_users_must_fit_the_budget() {
     assert!(admission.users(&users[300..600], false).is_ok());
 }
 
+/// Adds groups until one is refused. Returns how many were added.
+async fn add_groups(bench: &mut Bench) -> usize {
+    let subscriptions: Arc<[auth::SubscriptionTemplate]> =
+        ["x".repeat(500).parse().expect("a filter")].into();
+    for n in 0..200 {
+        let change =
+            state::Change::SetGroup { name: n.to_string().into(), subscriptions: subscriptions.clone() };
+        let outcome = bench.outcome(A, Command::Settings(change)).await;
+        if outcome != state::Outcome::Ok {
+            assert_eq!(outcome, state::Outcome::Unchanged(state::Unchanged::NoMemory));
+            return n;
+        }
+    }
+    panic!("groups are never refused");
+}
+
+#[tokio::test]
+async fn definitions_stop_within_the_budget_and_leave_room_for_sessions() {
+    let mut bench = small_node().await;
+    bench.broker(A).admission.grant_credit();
+    bench.settle().await;
+    add_groups(&mut bench).await;
+    assert_within_budget(&bench, A);
+    assert_eq!(bench.broker(A).admission.refused(), 1);
+    assert_eq!(connack(&mut bench, &connect("device", KEPT)).await, "CONNACK 00");
+}
+
+#[tokio::test]
+async fn a_node_full_of_sessions_admits_a_few_definitions() {
+    let mut bench = small_node().await;
+    fill(&mut bench).await;
+    bench.broker(A).admission.grant_credit();
+    bench.settle().await;
+    assert_eq!(add_groups(&mut bench).await, 1);
+}
+
 #[tokio::test]
 async fn a_full_node_refuses_growth_and_admits_what_adds_nothing() {
     let mut bench = small_node().await;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use accounting::{Owner, held_within_tenant, share_of};
+
 use super::subscribe::SubscriptionHandler;
 use crate::context::Context;
 use crate::limits::{FOLLOWED_PER_STEP, FOLLOWED_SUBSCRIPTIONS_PER_STEP};
@@ -10,7 +12,20 @@ use crate::routing::Routing;
 use crate::sessions::session::{LastClaim, Session};
 use crate::sessions::view::SessionsView;
 use crate::sessions::{Claimed, Sessions};
-use crate::{Cluster, Effect, Maker, Outcome, Subscription, Unchanged};
+use crate::{
+    Added, Cluster, DelayedMessages, Effect, Maker, Outcome, QuotaKey, Start, Subscription, Unchanged,
+    persistent_subscription_cost,
+};
+
+/// The result of giving one client the subscriptions of its groups.
+#[derive(Default)]
+struct Followed {
+    /// The subscriptions that were looked at or changed.
+    visited: usize,
+    /// The cost of the new subscriptions.
+    added_bytes: u64,
+    is_starved: bool,
+}
 
 impl SubscriptionHandler<'_> {
     /// `Command::SubscribeClient`, after a sweep of the client. The owner of a clean session does it; see
@@ -20,6 +35,7 @@ impl SubscriptionHandler<'_> {
         client: &Arc<str>,
         subscriptions: &[Subscription],
         expiry_s: Option<u32>,
+        delayed: &DelayedMessages,
     ) -> Outcome {
         let expiry_s = expiry_s.filter(|expiry_s| *expiry_s > 0);
         match (self.sessions.get(client), expiry_s) {
@@ -49,7 +65,9 @@ impl SubscriptionHandler<'_> {
             (Some(Claimed::Persistent(_)), _) => {}
         }
         match self.sessions.key(client).map(Arc::clone) {
-            Some(key) => Outcome::Subscribed { added: self.add_subscriptions(&key, subscriptions) },
+            Some(key) => Outcome::Subscribed {
+                added: self.add_subscriptions(&key, subscriptions, Start::default(), delayed),
+            },
             None => Outcome::Stale,
         }
     }
@@ -77,28 +95,87 @@ impl SubscriptionHandler<'_> {
         }
     }
 
-    /// Returns how many subscriptions were looked at or changed.
-    fn follow_groups_of(&mut self, user: &str, client: &str, device: &str) -> usize {
-        let Some((key, claimed)) = self.sessions.claims().get_key_value(client) else { return 0 };
+    fn follow_groups_of(
+        &mut self,
+        user: &Arc<str>,
+        client: &str,
+        device: &str,
+        delayed: &DelayedMessages,
+    ) -> Followed {
+        let Some((key, claimed)) = self.sessions.claims().get_key_value(client) else {
+            return Followed::default();
+        };
         let (key, is_clean) = (Arc::clone(key), matches!(claimed, Claimed::Clean(_)));
         if let Some((node, epoch, incarnation)) = self.sessions.owner(client, &self.cluster.nodes) {
             self.cx.effects.push(Effect::FollowGroups { client: key.clone(), node, epoch, incarnation });
         }
         if is_clean {
-            return 0;
+            return Followed::default();
         }
         let wanted = self.cluster.group_subscriptions(user, client, device, |_, _| {});
         let count = wanted.len();
         let sessions =
             SessionsView { cluster: self.cluster, sessions: self.sessions, feeds: &self.queues.feeds };
-        let (add, remove) = sessions.subscriptions_due(client, wanted, |maker| maker == Maker::Group);
+        let (mut add, remove) = sessions.subscriptions_due(client, wanted, |maker| maker == Maker::Group);
         if !remove.is_empty() {
             self.remove_subscriptions(&key, &remove);
         }
-        if !add.is_empty() {
-            self.add_subscriptions(&key, &add);
+        let mut followed = Followed { visited: count + remove.len(), ..Followed::default() };
+        let unaffordable = self.retain_affordable(user, client, &mut add, delayed);
+        if unaffordable > 0 {
+            let owner = Owner::User(Arc::clone(user));
+            self.cx.effects.push(Effect::OutOfMemory {
+                owner,
+                what: "group subscription",
+                count: unaffordable,
+            });
+            followed.is_starved = true;
         }
-        count + remove.len()
+        if !add.is_empty() {
+            let results = self.add_subscriptions(&key, &add, Start::default(), delayed);
+            for (subscription, added) in add.iter().zip(results) {
+                match added {
+                    Added::New => {
+                        followed.added_bytes += persistent_subscription_cost(&subscription.filter) as u64
+                    }
+                    Added::Replaced => {}
+                    Added::Refused => followed.is_starved = true,
+                }
+            }
+        }
+        followed
+    }
+
+    /// Removes the new subscriptions that exceed the user's share of the state credit, and returns their number.
+    fn retain_affordable(
+        &self,
+        user: &str,
+        client: &str,
+        subscriptions: &mut Vec<Subscription>,
+        delayed: &DelayedMessages,
+    ) -> u64 {
+        let credit = self.cluster.state_credit().for_subscriptions();
+        if subscriptions.is_empty() || credit == u64::MAX {
+            return 0;
+        }
+        let charges = self.charges(delayed);
+        let own = charges.of_key(QuotaKey::user(user));
+        let of_tenant = QuotaKey::of_client(client, None).map(|tenant| charges.of_key(tenant)).sum();
+        // Charges ignore sharing, so they can add up to more than there is.
+        let held = held_within_tenant(own, of_tenant).min(self.cluster.smallest_state_budget());
+        let mut room = share_of(credit, held);
+        let session = self.sessions.session(client);
+        let wanted = subscriptions.len();
+        subscriptions.retain(|Subscription { filter, .. }| {
+            let exists = session.is_some_and(|session| session.subs.get(filter).is_some());
+            let cost = if exists { 0 } else { persistent_subscription_cost(filter) as u64 };
+            let fits = cost <= room;
+            if fits {
+                room -= cost;
+            }
+            fits
+        });
+        (wanted - subscriptions.len()) as u64
     }
 }
 
@@ -109,6 +186,7 @@ pub(crate) fn follow_groups(
     routing: &mut Routing,
     sessions: &mut Sessions,
     queues: &mut Queues,
+    delayed: &DelayedMessages,
     cx: &mut Context,
 ) {
     let is_bounded = cluster.bounds_following_groups();
@@ -122,7 +200,12 @@ pub(crate) fn follow_groups(
         let (client, next) = sessions.logins().page(&user, &from, 1);
         for (client, device) in &client {
             let mut handler = SubscriptionHandler { cluster, routing, sessions, queues, cx };
-            subscriptions += handler.follow_groups_of(&user, client, device);
+            let followed = handler.follow_groups_of(&user, client, device, delayed);
+            subscriptions += followed.visited;
+            cluster.credit.spend(followed.added_bytes);
+            if followed.is_starved && cluster.checks_state_growth() {
+                cluster.settings.groups.starve(&user);
+            }
         }
         if let Some(next) = next {
             cluster.settings.groups.resume_at(user, next);

@@ -18,9 +18,10 @@ use crate::sessions::Sessions;
 use crate::sessions::presence::Presence;
 use crate::sessions::session::Session;
 use crate::subscription::Sub;
+use crate::view::charges::Charges;
 use crate::{
-    Added, Cluster, ConsumerId, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq, Replay, Replayed,
-    Start, StreamFilter, Subscription, is_source,
+    Added, Cluster, ConsumerId, DelayedMessages, DeliveryStep, Effect, Incarnation, Outcome, QueueSeq,
+    QuotaKey, Replay, Replayed, Start, StreamFilter, Subscription, is_source, persistent_subscription_cost,
 };
 
 /// Cursors that a session may have however low its limit of subscriptions is.
@@ -42,24 +43,22 @@ impl SubscriptionHandler<'_> {
         incarnation: Incarnation,
         subscriptions: &[Subscription],
         start: Start,
+        delayed: &DelayedMessages,
     ) -> Outcome {
         let Some(key) = self.sessions.key(client).map(Arc::clone) else { return Outcome::Stale };
         if self.sessions.current(client, incarnation).is_none() {
             return Outcome::Stale;
         }
-        Outcome::Subscribed { added: self.add_subscriptions_from(&key, subscriptions, start) }
+        Outcome::Subscribed { added: self.add_subscriptions(&key, subscriptions, start, delayed) }
     }
 
-    /// Adds subscriptions to a persistent session, regardless of its owner.
-    pub(crate) fn add_subscriptions(&mut self, key: &Arc<str>, subscriptions: &[Subscription]) -> Vec<Added> {
-        self.add_subscriptions_from(key, subscriptions, Start::default())
-    }
-
-    fn add_subscriptions_from(
+    /// The only way to add subscriptions to a persistent session. `delayed` counts against the same memory quotas.
+    pub(crate) fn add_subscriptions(
         &mut self,
         key: &Arc<str>,
         subscriptions: &[Subscription],
         start: Start,
+        delayed: &DelayedMessages,
     ) -> Vec<Added> {
         let client = &**key;
         self.backlog().follow_if_offline(client);
@@ -69,6 +68,12 @@ impl SubscriptionHandler<'_> {
         let most = self.cx.limits.subscriptions_per_client as usize;
         let quota = self.sessions.subscription_room(client, self.cluster);
         let (mut room, mut over_quota) = (quota.as_ref().map_or(u64::MAX, |(room, _)| *room), 0);
+        let mut memory_quota = None;
+        if self.cluster.enforces_memory_quotas() {
+            let keys = QuotaKey::of_client(client, self.sessions.logins().user(client));
+            memory_quota = self.charges(delayed).room(keys);
+        }
+        let mut over_memory_quota = 0;
         let mut add = |session: &mut Session, s: &Subscription, is_move: bool| {
             let old = session.subs.get_key_value(&s.filter);
             // Each change of a subscription with a backlog leaves a cursor behind.
@@ -88,6 +93,14 @@ impl SubscriptionHandler<'_> {
                 over_quota += 1;
                 return Added::Refused;
             } else {
+                if !is_move && let Some((room_bytes, _)) = &mut memory_quota {
+                    let Some(left) = room_bytes.checked_sub(persistent_subscription_cost(&s.filter) as u64)
+                    else {
+                        over_memory_quota += 1;
+                        return Added::Refused;
+                    };
+                    *room_bytes = left;
+                }
                 room -= u64::from(!is_move);
                 self.routing.quota.charge(client, &charged_to, &s.filter);
                 (self.routing.index.intern(&s.filter, &self.queues.feeds), Added::New)
@@ -105,6 +118,11 @@ impl SubscriptionHandler<'_> {
         let Some(added): Option<Vec<Added>> = added else { return Vec::new() };
         if let Some((_, refusal)) = quota.filter(|_| over_quota > 0) {
             refusal.report(over_quota, &mut self.cx.effects);
+        }
+        if over_memory_quota > 0
+            && let Some((_, refusal)) = memory_quota
+        {
+            refusal.report(over_memory_quota, &mut self.cx.effects);
         }
         let (mut visits, mut replaced) = (self.replay_visits(), Vec::new());
         for (subscription, added) in subscriptions.iter().zip(&added).filter(|(_, a)| **a != Added::Refused) {
@@ -371,6 +389,10 @@ impl SubscriptionHandler<'_> {
             self.sessions.wake(client, self.cluster, self.queues, self.cx);
         }
         Outcome::Ok
+    }
+
+    pub(super) fn charges<'a>(&'a self, delayed: &'a DelayedMessages) -> Charges<'a> {
+        Charges { cluster: self.cluster, routing: self.routing, sessions: self.sessions, delayed }
     }
 
     fn backlog(&mut self) -> BacklogHandler<'_> {

@@ -11,7 +11,7 @@
 use super::Cluster;
 use crate::NodeId;
 use crate::limits::QueueLimits;
-use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2, V0_3};
+use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2, V0_3, V0_4};
 
 impl Cluster {
     /// The cluster's level; 0: none has been agreed on yet.
@@ -298,5 +298,11 @@ impl Cluster {
     #[inline]
     pub fn can_spill(&self) -> bool {
         self.feature_level >= V0_3
+    }
+
+    /// `apply` enforces memory quotas and the [state credit](crate::CreditLimits).
+    #[inline]
+    pub fn checks_state_growth(&self) -> bool {
+        self.feature_level >= V0_4
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod calendar;
 pub(crate) mod clock;
 pub(crate) mod credentials;
+pub(crate) mod credit;
 pub(crate) mod drain;
 pub(crate) mod features;
 pub(crate) mod nodes;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 
 use self::calendar::Calendar;
 use self::clock::Clock;
+use self::credit::StateCredit;
 use self::drain::Drain;
 use self::nodes::{EpochId, NodeStatus, Nodes};
 use self::over_share::OverShare;
@@ -49,6 +51,7 @@ pub struct Cluster {
     pub(crate) chunks: BTreeMap<EpochId, Vec<Bytes>>,
     /// By member, up or not.
     pub(crate) state_budgets: BTreeMap<NodeId, StateBudget>,
+    pub(crate) credit: StateCredit,
     /// The epochs that are up and draining.
     pub(crate) drains: BTreeMap<EpochId, Drain>,
     /// The running rebalance, or the last one.

@@ -26,6 +26,12 @@ impl Settings {
 }
 
 impl Cluster {
+    /// Whether `apply` has any memory quota to check.
+    #[inline]
+    pub(crate) fn enforces_memory_quotas(&self) -> bool {
+        self.settings.has_quotas() && self.checks_state_growth()
+    }
+
     /// Whether a stream, work queue or flow with this name would belong to a tenant that is not declared.
     pub(crate) fn lacks_tenant_of(&self, sink: &str) -> bool {
         self.has_tenants()

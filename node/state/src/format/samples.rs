@@ -446,3 +446,7 @@ fn work_queues() -> Samples {
     ];
     commands.into_iter().map(|(name, command)| (name, Command::WorkQueue(command))).collect()
 }
+
+pub(super) fn samples_since_0_4() -> Samples {
+    vec![("Credit", Command::Credit(crate::CreditLimits { definitions: 2, subscriptions: 1 }))]
+}

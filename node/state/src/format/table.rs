@@ -158,6 +158,7 @@ commands! {
     [56] since V0_3: Archive(command);
     [57] since V0_3: Append { sink, messages };
     [58] since V0_3: PurgeSession { client };
+    [59] since V0_4: Credit(limits);
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.
@@ -192,6 +193,8 @@ fields! {
         17 => downtime_ms since V0_3,
         18 => retired_tenants since V0_3,
         19 => archive since V0_3,
+        20 => credit since V0_4,
+        21 => starved_users since V0_4,
     }
     GroupCursor {}
     History {}

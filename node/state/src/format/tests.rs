@@ -5,18 +5,20 @@ use std::collections::BTreeSet;
 use util::fixture::{Item, first_format, pinned};
 
 use super::fields::FieldError;
-use super::samples::{samples, samples_since_0_3};
+use super::samples::{samples, samples_since_0_3, samples_since_0_4};
 use super::v1;
 use crate::{Command, PackError, Unsupported, release};
 
 fn sample(name: &str) -> Command {
-    samples().into_iter().chain(samples_since_0_3()).find(|(other, _)| *other == name).expect("a sample").1
+    let mut all = samples().into_iter().chain(samples_since_0_3()).chain(samples_since_0_4());
+    all.find(|(other, _)| *other == name).expect("a sample").1
 }
 
 fn encoded_samples(level: u32) -> Vec<Item> {
     let encode = |(name, command): (&str, Command)| (name.to_owned(), command.encode_for(level).expect(name));
     let newer = samples_since_0_3().into_iter().filter(|_| level >= release::V0_3);
-    samples().into_iter().chain(newer).map(encode).collect()
+    let newest = samples_since_0_4().into_iter().filter(|_| level >= release::V0_4);
+    samples().into_iter().chain(newer).chain(newest).map(encode).collect()
 }
 
 fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
@@ -70,6 +72,7 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("SetTenantMemory", release::V0_2, release::V0_3),
         ("ClaimWithCredential", release::V0_2, release::V0_3),
         ("AuthorizedWithoutKeys", release::V0_2, release::V0_3),
+        ("Credit", release::V0_3, release::V0_4),
     ] {
         let command = sample(name);
         assert_eq!(command.encode_for(level).map_err(|error| error.needed), Err(needed), "{name}");

@@ -74,6 +74,7 @@ impl State {
             drains: _,
             rebalance: _,
             state_budgets: _,
+            credit: _,
             pressures: _,
             over_share: _,
             publish_rates: _,
@@ -114,14 +115,9 @@ impl State {
         self.sessions.persistent_bytes() + self.routing.retained.heap_bytes() + self.delayed.heap_bytes()
     }
 
-    /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages.
+    /// What `owner` is charged for its sessions, subscriptions and wills, and its retained and delayed messages. A tenant
+    /// is also charged for its user groups.
     pub fn charged_bytes(&self, owner: &Owner) -> usize {
-        let of_sessions = match owner {
-            Owner::User(user) => self.sessions().charged_bytes(Some(&**user), ""),
-            Owner::Client(client) => self.sessions().charged_bytes(None, client),
-            Owner::Tenant(tenant) => self.sessions.tenant_charged_bytes(tenant) as usize,
-            _ => 0,
-        };
-        of_sessions + self.routing.retained.charged_bytes(owner) + self.delayed.charged_bytes(owner)
+        self.charges().of_owner(owner)
     }
 }

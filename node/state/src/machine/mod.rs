@@ -1,6 +1,7 @@
 //! The replicated state machine: accepts packs, and dispatches their commands to the parts of the state.
 
 pub(crate) mod applying;
+mod growth;
 pub(crate) mod holdings;
 mod prefetch;
 mod queries;
@@ -10,6 +11,7 @@ pub(crate) mod tenant_registry;
 use std::sync::Arc;
 
 use self::applying::Applying;
+use self::growth::{Demand, Growth};
 use crate::apply::backlog::BacklogHandler;
 use crate::apply::births::BirthHandler;
 use crate::apply::delayed::DelayedHandler;
@@ -167,7 +169,32 @@ impl State {
         Ok(pack)
     }
 
+    /// The only way to carry out a command, so that none can skip the admission of its growth.
+    #[inline]
     fn command(&mut self, command: &Command, cx: &mut Context) -> Outcome {
+        match self.growth(command) {
+            Growth::None | Growth::Exempt | Growth::Bounded | Growth::Subscriptions => {
+                self.execute(command, cx)
+            }
+            Growth::Checked(demand) => self.execute_if_admitted(command, demand, cx),
+        }
+    }
+
+    #[inline(never)]
+    fn execute_if_admitted(&mut self, command: &Command, demand: Demand<'_>, cx: &mut Context) -> Outcome {
+        match self.admit(demand, &mut cx.effects) {
+            Ok(credit_bytes) => {
+                let outcome = self.execute(command, cx);
+                if !matches!(outcome, Outcome::Unchanged(_)) {
+                    self.cluster.credit.spend(credit_bytes);
+                }
+                outcome
+            }
+            Err(refusal) => refusal,
+        }
+    }
+
+    fn execute(&mut self, command: &Command, cx: &mut Context) -> Outcome {
         let Self { cluster, routing, .. } = self;
         match command {
             // The node may have started from a copy of its data.
@@ -200,6 +227,7 @@ impl State {
             }
             Command::Room { connections_max } => cluster.nodes.set_room(cx.epoch_id, *connections_max),
             Command::StateBudget(budget) => _ = cluster.state_budgets.insert(cx.origin, *budget),
+            Command::Credit(limits) => cluster.grant_credit(*limits),
             Command::Removed { node } => {
                 cluster.clock.wall_clocks.removed(*node);
                 cluster.state_budgets.remove(node);
@@ -241,14 +269,18 @@ impl State {
             }
 
             Command::Subscribe { client, incarnation, subscriptions, start } => {
-                return self.subscription_handler(cx).subscribe(client, *incarnation, subscriptions, *start);
+                let Self { cluster, routing, sessions, queues, delayed, .. } = self;
+                let mut handler = SubscriptionHandler { cluster, routing, sessions, queues, cx };
+                return handler.subscribe(client, *incarnation, subscriptions, *start, delayed);
             }
             Command::Unsubscribe { client, incarnation, filters } => {
                 return self.subscription_handler(cx).unsubscribe(client, *incarnation, filters);
             }
             Command::SubscribeClient { client, subscriptions, expiry_s } => {
                 self.claim_handler(cx).sweep(client);
-                return self.subscription_handler(cx).subscribe_client(client, subscriptions, *expiry_s);
+                let Self { cluster, routing, sessions, queues, delayed, .. } = self;
+                let mut handler = SubscriptionHandler { cluster, routing, sessions, queues, cx };
+                return handler.subscribe_client(client, subscriptions, *expiry_s, delayed);
             }
             Command::UnsubscribeClient { client, filters } => {
                 self.claim_handler(cx).sweep(client);
@@ -347,16 +379,19 @@ impl State {
 
     /// `Command::Settings`, and what follows from it in other parts.
     fn change_settings(&mut self, change: &Change, cx: &mut Context) -> Outcome {
-        let Self { cluster, routing, sessions, queues, .. } = self;
+        let Self { cluster, routing, sessions, queues, delayed, .. } = self;
         let changed = match cluster.change_settings(change) {
             Ok(changed) => changed,
             Err(why) => return Outcome::Unchanged(why),
         };
+        if let Some(Change::SetTenant { .. } | Change::SetUserQuotas { .. }) = changed {
+            cluster.settings.groups.retry_starved();
+        }
         cx.effects.extend(changed.map(Effect::Settings));
         if let Change::SetUserQuotas { user, quotas } = change {
             sessions.track_user(user, !quotas.is_unlimited());
         }
-        follow_groups(cluster, routing, sessions, queues, cx);
+        follow_groups(cluster, routing, sessions, queues, delayed, cx);
         if let Change::RemoveTenant { tenant, at_ms } = change
             && self.cluster.has_tenant_registry()
         {
@@ -381,7 +416,7 @@ impl State {
 
     /// The bounded background work of each step of the clock.
     fn on_tick(&mut self, cx: &mut Context) {
-        let Self { cluster, routing, sessions, queues, .. } = self;
+        let Self { cluster, routing, sessions, queues, delayed, .. } = self;
         let clock_ms = cluster.clock_ms();
         queues.set_clock(cluster);
         routing.retained.expire(clock_ms, RETAINED_EXPIRED_PER_TICK);
@@ -397,7 +432,7 @@ impl State {
         }
         cluster.advance_rebalance();
         sessions.superseded.prune();
-        follow_groups(cluster, routing, sessions, queues, cx);
+        follow_groups(cluster, routing, sessions, queues, delayed, cx);
     }
 
     fn claim_handler<'a>(&'a mut self, cx: &'a mut Context) -> ClaimHandler<'a> {

@@ -10,6 +10,7 @@ use crate::apply::publish::precheck;
 use crate::apply::seen::Seen;
 use crate::routing::shared::SharedView;
 use crate::survey::view::BacklogView;
+use crate::view::charges::Charges;
 use crate::view::sweep::SweepView;
 use crate::view::usage::UsageView;
 use crate::{
@@ -142,7 +143,7 @@ impl State {
         Usage { memory_bytes, ..self.usage_view().usage(QuotaKey::user(user)) }
     }
 
-    /// Approximate memory of a tenant's sessions, and of its retained and delayed messages.
+    /// Approximate memory of a tenant's sessions and user groups, and of its retained and delayed messages.
     pub fn tenant_charged_bytes(&self, name: &str) -> u64 {
         self.charged_bytes(&Owner::Tenant(name.into())) as u64
     }
@@ -238,6 +239,11 @@ impl State {
 
     pub fn freeze_usage(&self) -> FrozenUsage {
         self.backlog_view().freeze_usage()
+    }
+
+    pub(super) fn charges(&self) -> Charges<'_> {
+        let Self { cluster, routing, sessions, delayed, .. } = self;
+        Charges { cluster, routing, sessions, delayed }
     }
 
     fn usage_view(&self) -> UsageView<'_> {

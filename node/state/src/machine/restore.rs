@@ -61,6 +61,8 @@ impl State {
         self.routing.shared.release_ended(&mut self.queues.feeds, &mut cx.effects);
         self.cluster.nodes = Nodes::default();
         self.cluster.state_budgets.clear();
+        self.cluster.credit = crate::StateCredit::default();
+        self.cluster.settings.groups.retry_starved();
         self.cluster.rebalance = None;
         let skipped_offsets = self.cluster.archive.skipped_offsets.clone();
         self.cluster.archive = ArchiveState { skipped_offsets, ..ArchiveState::default() };

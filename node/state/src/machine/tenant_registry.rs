@@ -107,6 +107,7 @@ impl State {
             feature_level: _,
             chunks: _,
             state_budgets: _,
+            credit: _,
             drains: _,
             rebalance: _,
             pressures: _,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use accounting::Owner;
 use arcstr::ArcStr;
 use mqtt::topic::parse_share;
 use util::heap;
@@ -157,6 +158,16 @@ impl Sessions {
         self.get(client).map_or(0, |claimed| claimed.footprint().held.charged_bytes)
     }
 
+    /// What `owner` is charged for its sessions, their subscriptions, and wills.
+    pub(crate) fn charged_bytes(&self, owner: &Owner) -> usize {
+        match owner {
+            Owner::User(user) => self.footprints.by_user.get(user),
+            Owner::Client(client) => self.charged(client),
+            Owner::Tenant(tenant) => self.tenant_charged_bytes(tenant) as usize,
+            _ => 0,
+        }
+    }
+
     fn charge_user(&mut self, client: &str, before: usize, after: usize) {
         if before != after
             && let Some(user) = self.logins.user(client)
@@ -185,11 +196,6 @@ impl Sessions {
 }
 
 impl<'a> SessionsView<'a> {
-    /// What a user is charged for its sessions, their subscriptions, and wills. Without a user, what the client is.
-    pub fn charged_bytes(self, user: Option<&str>, client: &str) -> usize {
-        user.map_or_else(|| self.sessions.charged(client), |user| self.sessions.footprints.by_user.get(user))
-    }
-
     /// The user behind a client id.
     pub fn user(self, client: &str) -> Option<&'a str> {
         self.sessions.logins.user(client)

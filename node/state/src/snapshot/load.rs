@@ -152,6 +152,8 @@ impl Loader {
             downtime_ms,
             retired_tenants,
             archive,
+            credit,
+            starved_users,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -170,6 +172,8 @@ impl Loader {
         cluster.births.revision = births_revision;
         cluster.settings.tenants.retired = retired_tenants;
         cluster.archive = archive;
+        cluster.credit = credit;
+        cluster.settings.groups.starved = starved_users;
         cluster.settings.flows.restore_revision(flows_revision);
         for (epoch_id, pressure) in pressures {
             cluster.set_pressure(epoch_id, pressure);

@@ -160,8 +160,9 @@ fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
                 Outcome::Claimed { incarnation, .. } => incarnation,
                 other => panic!("{other:?}"),
             };
-        let charged =
-            |rig: &Rig| ["ann", "bob"].map(|user| rig.state.sessions().charged_bytes(Some(user), ""));
+        let charged = |rig: &Rig| {
+            ["ann", "bob"].map(|user| rig.state.charged_bytes(&accounting::Owner::User(user.into())))
+        };
         let incarnation = log_in(&mut rig, Claim { will: will("gone", 0), ..persistent("c") }, "ann");
         let subs: Vec<_> = (0..100).map(|n| sub(&filter(n), 1)).collect();
         rig.subscribe(1, "c", incarnation, &subs);

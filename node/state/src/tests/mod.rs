@@ -25,6 +25,7 @@ mod fencing;
 mod fixtures;
 mod flow_queues;
 mod footprint;
+mod growth;
 mod job_expiry;
 mod job_order;
 mod layers;

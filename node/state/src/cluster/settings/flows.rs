@@ -8,6 +8,9 @@ use crate::cow::CowMap;
 use crate::limits::{FLOW_BYTES_MAX, FLOWS_BYTES_MAX, FLOWS_MAX};
 use crate::outcome::Unchanged;
 
+/// The memory of a flow besides its name and text.
+const FLOW_BYTES: usize = 1 << 10;
+
 /// A flow as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {
@@ -33,6 +36,11 @@ pub(crate) struct Flows {
     sparkplug_flows: usize,
     /// How often flows have been changed. It never decreases, so no two texts of a name have the same revision.
     revision: u64,
+}
+
+/// The memory of a flow's definition and its empty queue.
+pub(crate) fn flow_cost(name: &str, text: &str) -> usize {
+    FLOW_BYTES + size(name, text)
 }
 
 fn size(name: &str, text: &str) -> usize {
@@ -89,6 +97,11 @@ impl Flows {
     #[inline]
     pub(crate) fn any_decodes_sparkplug(&self) -> bool {
         self.sparkplug_flows > 0
+    }
+
+    /// The sum of [`flow_cost`].
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.all.len() * FLOW_BYTES + self.bytes
     }
 
     /// Makes nodes reload their flows.

@@ -290,7 +290,7 @@ impl Settings {
         tenants.retire(tenant, at_ms);
     }
 
-    /// A rough estimate of the memory, by the number of items.
+    /// A rough estimate of the memory.
     pub(crate) fn heap_bytes(&self) -> usize {
         /// The hash of a key, the reason of a ban, or the patterns of a rule.
         const ITEM_BYTES: usize = 192;
@@ -304,6 +304,7 @@ impl Settings {
             + api_keys.heap_bytes()
             + items * ITEM_BYTES
             + groups.heap_bytes()
+            + self.flows.heap_bytes()
             + self.tenants.heap_bytes()
             + self.schema_bytes()
     }

@@ -15,7 +15,7 @@ use crate::sharing::key_of;
 use crate::{QuotaKey, QuotaScope, Quotas, Resource};
 
 /// The memory of a typical rule.
-const RULE_BYTES: usize = 512;
+pub(crate) const RULE_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantConfig {

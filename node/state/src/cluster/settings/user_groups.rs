@@ -10,6 +10,7 @@ use std::sync::Arc;
 use auth::{SubscriptionTemplate, TemplateValues, prepare};
 use mqtt::{Tenant, tenant};
 use serde::{Deserialize, Serialize};
+use util::heap;
 
 use super::Change;
 use crate::cow::CowMap;
@@ -35,8 +36,29 @@ pub(crate) struct UserGroups {
     /// The keys of `of_users` that are not normalized, by their normalized form.
     spellings: CowMap<BTreeSet<Arc<str>>>,
     memberships: usize,
+    /// The sum of [`group_cost`] and [`membership_cost`] over all groups and their members.
+    bytes: usize,
+    /// The part of `bytes` that each tenant is charged.
+    tenant_bytes: CowMap<usize>,
     /// Users whose clients may lack something of their groups, and the cursor into these clients.
     behind: BTreeMap<Arc<str>, Box<str>>,
+    /// Users with a session that was refused a subscription of its groups. They are retried when there may be room.
+    pub(crate) starved: Arc<BTreeSet<Arc<str>>>,
+}
+
+/// The memory of a group without its members.
+pub(crate) fn group_cost(name: &str, subscriptions: &[SubscriptionTemplate]) -> usize {
+    const GROUP_BYTES: usize = 512;
+    const TEMPLATE_BYTES: usize = 24;
+    let templates =
+        subscriptions.iter().map(|template| TEMPLATE_BYTES + heap::block(template.filter().len()));
+    GROUP_BYTES + heap::arc(name.len()) + templates.sum::<usize>()
+}
+
+/// The memory of one user's membership in one group.
+pub(crate) fn membership_cost(user: &str) -> usize {
+    const MEMBERSHIP_BYTES: usize = 128;
+    MEMBERSHIP_BYTES + heap::arc(user.len())
 }
 
 /// The name that a user has after a login by password, if it differs from `name`.
@@ -51,6 +73,7 @@ impl UserGroups {
             Change::SetGroup { name, subscriptions } => self.set(name, subscriptions),
             Change::RemoveGroup { name } => {
                 let removed = self.all.remove(name).ok_or(Unchanged::NotFound)?;
+                self.charge(name, group_cost(name, &removed.subscriptions), 0);
                 for user in removed.members.iter() {
                     self.left(name, user);
                     self.fall_behind(user);
@@ -74,6 +97,7 @@ impl UserGroups {
             if self.all.len() >= GROUPS_MAX {
                 return Err(Unchanged::Full);
             }
+            self.charge(name, 0, group_cost(name, subscriptions));
             let subscriptions = Arc::clone(subscriptions);
             self.all.insert(Arc::clone(name), UserGroup { subscriptions, ..UserGroup::default() });
             return Ok(true);
@@ -81,8 +105,9 @@ impl UserGroups {
         if group.subscriptions == *subscriptions {
             return Ok(false);
         }
-        group.subscriptions = Arc::clone(subscriptions);
+        let old = std::mem::replace(&mut group.subscriptions, Arc::clone(subscriptions));
         let members = Arc::clone(&group.members);
+        self.charge(name, group_cost(name, &old), group_cost(name, subscriptions));
         members.iter().for_each(|user| self.fall_behind(user));
         Ok(true)
     }
@@ -119,6 +144,7 @@ impl UserGroups {
             groups.insert(at, Arc::clone(name));
             self.of_users.insert(Arc::clone(user), groups.into());
             self.memberships += 1;
+            self.charge(name, 0, membership_cost(user));
             if let Some(normal) = normalized(user) {
                 let mut spellings = self.spellings.remove(&normal).unwrap_or_default();
                 spellings.insert(Arc::clone(user));
@@ -130,7 +156,9 @@ impl UserGroups {
     fn left(&mut self, name: &str, user: &Arc<str>) {
         let before = self.of_user(user);
         let groups: Vec<Arc<str>> = before.iter().filter(|group| ***group != *name).cloned().collect();
-        self.memberships -= before.len() - groups.len();
+        let ended = before.len() - groups.len();
+        self.memberships -= ended;
+        self.charge(name, ended * membership_cost(user), 0);
         if groups.is_empty() {
             self.of_users.remove(user);
             if let Some(normal) = normalized(user)
@@ -155,6 +183,17 @@ impl UserGroups {
         self.behind.insert(user, from);
     }
 
+    pub(crate) fn starve(&mut self, user: &Arc<str>) {
+        if !self.starved.contains(user) {
+            Arc::make_mut(&mut self.starved).insert(Arc::clone(user));
+        }
+    }
+
+    /// Updates the clients of all starved users again.
+    pub(crate) fn retry_starved(&mut self) {
+        std::mem::take(&mut self.starved).iter().for_each(|user| self.fall_behind(user));
+    }
+
     /// Updates the clients of users that become members once [`Cluster::normalizes_member_names`].
     pub(crate) fn follow_normalized_names(&mut self) {
         self.behind.extend(self.spellings.sorted().map(|(user, _)| (Arc::clone(user), Box::default())));
@@ -168,11 +207,22 @@ impl UserGroups {
         &self.all
     }
 
-    /// A rough estimate of the memory.
+    /// One of a group's costs is `after` instead of `before`.
+    fn charge(&mut self, group: &str, before: usize, after: usize) {
+        self.bytes = self.bytes + after - before;
+        let Some((tenant, _)) = tenant::split_name(group) else { return };
+        match self.tenant_bytes(tenant) + after - before {
+            0 => self.tenant_bytes.remove(tenant),
+            bytes => self.tenant_bytes.insert(tenant.into(), bytes),
+        };
+    }
+
+    pub(crate) fn tenant_bytes(&self, tenant: &str) -> usize {
+        self.tenant_bytes.get(tenant).copied().unwrap_or(0)
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
-        const GROUP_BYTES: usize = 512;
-        const MEMBERSHIP_BYTES: usize = 96;
-        self.all.len() * GROUP_BYTES + self.of_users.heap_bytes() + self.memberships * MEMBERSHIP_BYTES
+        self.bytes
     }
 
     pub(crate) fn behind(&self) -> &BTreeMap<Arc<str>, Box<str>> {
@@ -181,6 +231,7 @@ impl UserGroups {
 
     /// Stores a group of a snapshot.
     pub(crate) fn restore(&mut self, name: &Arc<str>, group: UserGroup) {
+        self.charge(name, 0, group_cost(name, &group.subscriptions));
         group.members.iter().for_each(|user| self.joined(name, user));
         self.all.insert(Arc::clone(name), group);
     }
@@ -198,6 +249,9 @@ impl Cluster {
     /// Takes the next user whose clients may lack subscriptions of its groups, and the cursor into these clients.
     pub(crate) fn next_user_behind(&mut self) -> Option<(Arc<str>, Box<str>)> {
         let (user, from) = self.settings.groups.behind.pop_first()?;
+        if from.is_empty() && self.settings.groups.starved.contains(&user) {
+            Arc::make_mut(&mut self.settings.groups.starved).remove(&user);
+        }
         if self.normalizes_member_names()
             && from.is_empty()
             && let Some(normal) = normalized(&user)

@@ -219,6 +219,10 @@ pub(crate) struct Globals {
     pub retired_tenants: Arc<BTreeMap<u64, u64>>,
     #[serde(skip)]
     pub archive: crate::ArchiveState,
+    #[serde(skip)]
+    pub credit: crate::StateCredit,
+    #[serde(skip)]
+    pub starved_users: Arc<std::collections::BTreeSet<Arc<str>>>,
 }
 
 #[derive(Serialize, Deserialize)]
