@@ -18,7 +18,7 @@ pub enum Category {
     Flows,
     /// Stored messages that are not yet in a file.
     Unwritten,
-    /// Proposals, cached Raft entries, and what a snapshot in progress keeps alive.
+    /// Proposals and cached Raft entries.
     Log,
     /// The caches and tables of the message store and its index.
     Store,

@@ -1,4 +1,4 @@
-//! Reports the memory of the Raft log, snapshots, the forward queues and the message store, and scales their bounds.
+//! Reports the memory of the Raft log, the forward queues and the message store, and scales their bounds.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,8 +70,7 @@ impl SystemMemory {
             account.set(Category::Unwritten, messages.unwritten_memory());
             account.set(Category::Store, messages.working_memory());
             let queued_bytes = proposer.memory_bytes() + forwarder.stats().queued_bytes;
-            let snapshot_bytes = broker.state().memory().superseded as u64;
-            account.set(Category::Log, log.memory_bytes() + queued_bytes + snapshot_bytes);
+            account.set(Category::Log, log.memory_bytes() + queued_bytes);
             purge_reports = if needs_eager_purge(&account.usage()) {
                 PURGE_REPORTS
             } else {

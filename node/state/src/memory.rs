@@ -32,8 +32,6 @@ pub struct StateMemory {
     pub retained: usize,
     /// Not allocated yet: the most that connected sessions add when they go offline, which cannot be refused.
     pub on_disconnect: usize,
-    /// Old versions of large sessions, which a snapshot in progress still holds.
-    pub superseded: usize,
 }
 
 /// The most that a subscription of a persistent session takes. It takes less if it shares its filter, or a prefix.

@@ -106,7 +106,6 @@ impl State {
                 + cluster.settings.heap_bytes(),
             retained: routing.retained.heap_bytes() + delayed.heap_bytes(),
             on_disconnect: sessions.on_disconnect_bytes(),
-            superseded: sessions.superseded.bytes(),
         }
     }
 

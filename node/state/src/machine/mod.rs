@@ -431,7 +431,6 @@ impl State {
             cx.effects.push(Effect::Settings(Change::RotateUsers { users, grace_ms: 0 }));
         }
         cluster.advance_rebalance();
-        sessions.superseded.prune();
         follow_groups(cluster, routing, sessions, queues, delayed, cx);
     }
 

@@ -13,7 +13,6 @@ use super::view::SessionsView;
 use super::will::Will;
 use super::{Claimed, Sessions};
 use crate::Claim;
-use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feed;
 use crate::memory::{CURSOR_BYTES, UserTotals, message_bytes, persistent_subscription_cost};
 
@@ -88,11 +87,6 @@ impl Session {
                 charged_bytes: base + DEADLINE_BYTES + cost,
             },
         }
-    }
-
-    /// What a copy allocates. It shares the text of the filters.
-    pub(super) fn copy_bytes(&self) -> usize {
-        SESSION_BYTES + self.subs.heap_bytes() + self.queue.cursors().map_or(0, Cursors::len) * CURSOR_BYTES
     }
 }
 

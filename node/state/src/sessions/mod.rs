@@ -9,7 +9,6 @@ pub(crate) mod readers;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 mod subs;
-mod superseded;
 mod usage;
 pub(crate) mod view;
 pub(crate) mod will;
@@ -22,7 +21,6 @@ use mqtt::topic::parse_share;
 use self::footprint::{Footprint, Footprints};
 use self::logins::{Login, Logins};
 use self::session::Session;
-use self::superseded::Superseded;
 use self::will::Will;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::context::Context;
@@ -123,7 +121,6 @@ pub(crate) struct Sessions {
     /// See [`Self::clean_subscriptions`].
     clean_subscriptions: CowMap<u32>,
     usage: usage::SessionUsage,
-    pub superseded: Superseded,
     pub places: Places,
     /// No claim so far has a higher incarnation. Ids of delayed messages and presence events use this sequence too.
     pub last_incarnation: Incarnation,
@@ -165,7 +162,7 @@ impl Sessions {
     pub(crate) fn session_mut(&mut self, client: &str) -> Option<&mut Session> {
         match self.claims.get_mut(client)? {
             Claimed::Clean(_) => None,
-            Claimed::Persistent(session) => Some(self.superseded.make_mut(session)),
+            Claimed::Persistent(session) => Some(Arc::make_mut(session)),
         }
     }
 
@@ -179,7 +176,7 @@ impl Sessions {
         let is_active = |claimed: &Claimed| claimed.session().is_some_and(|session| !session.can_park());
         match self.claims.get_mut_if(client, is_active)? {
             (_, Claimed::Clean(_)) => None,
-            (_, Claimed::Persistent(session)) => Some(self.superseded.make_mut(session)),
+            (_, Claimed::Persistent(session)) => Some(Arc::make_mut(session)),
         }
     }
 

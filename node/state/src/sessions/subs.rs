@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use arcstr::ArcStr;
 use serde::{Serialize, Serializer};
@@ -23,7 +24,8 @@ pub(crate) struct Subs(Repr);
 #[derive(Clone, Debug)]
 enum Repr {
     Few(Box<[(ArcStr, Sub)]>),
-    Many(Box<Many>),
+    /// Shared with the versions of the session that snapshots hold, so that a reconnect does not copy it.
+    Many(Arc<Many>),
 }
 
 #[derive(Clone, Debug)]
@@ -53,7 +55,7 @@ impl Subs {
             return Self(Repr::Few(subs.into_boxed_slice()));
         }
         let sizes = FilterSizes::of(subs.iter().map(|(filter, _)| filter.as_str()));
-        Self(Repr::Many(Box::new(Many { subs: subs.into_iter().collect(), sizes })))
+        Self(Repr::Many(Arc::new(Many { subs: subs.into_iter().collect(), sizes })))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -104,7 +106,10 @@ impl Subs {
                     *self = Self::from_sorted(std::mem::take(few).into_vec());
                 }
             },
+            // Most clients repeat their subscriptions after every reconnect.
+            Repr::Many(many) if many.subs.get(&filter) == Some(&sub) => {}
             Repr::Many(many) => {
+                let many = Arc::make_mut(many);
                 if many.subs.insert(filter.clone(), sub).is_none() {
                     many.sizes.add(&filter);
                 }
@@ -117,6 +122,7 @@ impl Subs {
         match &mut self.0 {
             Repr::Few(few) => position(few, filter).ok().map(|at| remove_at(few, at).0),
             Repr::Many(many) => {
+                let many = Arc::make_mut(many);
                 let (filter, _) = many.subs.remove_entry(filter)?;
                 many.sizes.remove(&filter);
                 if are_few(many.subs.keys()) {
@@ -138,9 +144,7 @@ impl Subs {
     pub(super) fn heap_bytes(&self) -> usize {
         match &self.0 {
             Repr::Few(few) => heap::block(size_of_val(&**few)),
-            Repr::Many(many) => {
-                heap::block(size_of::<Many>()) + heap::btree::<(ArcStr, Sub)>(many.subs.len())
-            }
+            Repr::Many(many) => heap::arc(size_of::<Many>()) + heap::btree::<(ArcStr, Sub)>(many.subs.len()),
         }
     }
 }

@@ -282,17 +282,23 @@ fn large_session(rig: &mut Rig, filters: usize) -> Incarnation {
 }
 
 #[test]
-fn the_copy_of_a_session_is_counted_while_a_snapshot_holds_it() {
+fn a_reconnect_copies_no_subscriptions_while_a_snapshot_holds_the_session() {
     let mut rig = rig();
-    let incarnation = large_session(&mut rig, 1_000);
-    let (frozen, before) = (rig.state.freeze(), ALLOCATED.get());
+    large_session(&mut rig, 1_000);
+    let subscriptions = rig.state.sessions().subscriptions("c");
+    let frozen = rig.state.freeze();
+    let before = ALLOCATED.get();
+    let (incarnation, _) = rig.claim(1, persistent("c"));
+    rig.subscribe(1, "c", incarnation, &subscriptions);
+    rig.effects = Vec::new();
+    let copied = ALLOCATED.get().saturating_sub(before);
+    assert!(copied < 4_000, "{copied} bytes");
+
     rig.subscribe(1, "c", incarnation, &[sub("one more", 1)]);
-    rig.tick(1);
-    let (real, counted) = (ALLOCATED.get().wrapping_sub(before), rig.state.memory().superseded);
-    assert!(counted.abs_diff(real) < real / 5, "{counted} bytes counted, {real} allocated");
-    drop(frozen);
-    rig.tick(1);
-    assert_eq!(rig.state.memory().superseded, 0);
+    let mut written = Vec::new();
+    frozen.write(&mut written).expect("written");
+    let loaded = State::read(&mut written.as_slice(), Arc::default()).expect("a snapshot");
+    assert!(loaded.sessions().subscriptions("c") == subscriptions, "a later change reached the snapshot");
 }
 
 #[test]
