@@ -142,7 +142,7 @@ impl Watched {
             Category::Connections,
             self.context.counters.get(Metric::SocketBytes) + session::overhead::bytes(),
         );
-        memory.set_resident(anonymous);
+        self.member.broker.node.report_resident(anonymous);
         let used = memory.usage().total();
         overload.loop_lag_us.store(loops.as_micros() as u64, Ordering::Relaxed);
         overload.consensus_lag_us.store(consensus.as_micros() as u64, Ordering::Relaxed);

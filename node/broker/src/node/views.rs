@@ -1,11 +1,14 @@
 //! Frozen views of the replicated state, and the replacement of that state by a snapshot.
 
+mod slack;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use accounting::Category;
+use parking_lot::Mutex;
 use state::{FrozenBacklogs, State};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -13,6 +16,7 @@ use tracing::warn;
 use util::env;
 use util::sharded::ReadGuard;
 
+use self::slack::{Sample, Slack};
 use super::LocalNode;
 
 /// Before a snapshot is loaded, views of the old state get a second for this many bytes of it. That is enough to finish
@@ -65,6 +69,9 @@ pub(super) struct Views {
     open: watch::Sender<()>,
     /// The memory of the node when it last had no view.
     baseline_bytes: AtomicU64,
+    slack: Mutex<Slack>,
+    /// The last result of [`Slack::update`].
+    slack_bytes: AtomicU64,
     /// Counts the replacements of the state. Changes under the state's write lock.
     generation: watch::Sender<u64>,
 }
@@ -104,6 +111,16 @@ impl LocalNode {
         View { frozen: Some((freeze(state), self.views.open.subscribe())), runtime: self.runtime.clone() }
     }
 
+    /// Reports the anonymous resident memory to the account, without the free blocks that views have left behind.
+    pub fn report_resident(&self, resident: u64) {
+        let usage = self.memory.usage();
+        let sample = Sample { resident, unaccounted: resident.saturating_sub(usage.accounted()) };
+        let open_views = self.views.open.receiver_count();
+        let slack_bytes = self.views.slack.lock().update(sample, open_views, usage.limit);
+        self.views.slack_bytes.store(slack_bytes, Ordering::Relaxed);
+        self.memory.set_resident(resident - slack_bytes);
+    }
+
     /// Whether views keep so many old versions alive that the node is about to run out of memory. The state may take more
     /// than half of it, so a complete second copy does not fit.
     #[inline]
@@ -113,7 +130,10 @@ impl LocalNode {
         }
         let usage = self.memory.usage();
         let growth = usage.total().saturating_sub(self.views.baseline_bytes.load(Ordering::Relaxed));
-        usage.free_with_overdraft() == 0 && growth > usage.limit / GROWTH_DIVISOR
+        let slack_bytes = self.views.slack_bytes.load(Ordering::Relaxed);
+        // Copies fill the slack first, without raising the resident memory. So any growth means that it is used up.
+        let growth_max = (usage.limit / GROWTH_DIVISOR).saturating_sub(slack_bytes).max(usage.limit / 100);
+        usage.free_with_overdraft() <= slack_bytes && growth > growth_max
     }
 
     /// Slows `apply` down, so that a snapshot ends before it has grown much more.

@@ -322,3 +322,29 @@ async fn apply_yields_to_a_snapshot_only_while_that_grows_beyond_the_limit() {
         assert!(applier.backpressure().is_none());
     }
 }
+
+#[tokio::test]
+async fn a_node_admits_clients_again_after_a_snapshot_has_taken_it_over_its_limit() {
+    use cluster::raft::Replica as _;
+
+    let mut bench = small_node().await;
+    let node = bench.broker(A).node.clone();
+    let applier = crate::Applier(bench.broker(A).clone());
+    let report = |percent: u64| node.report_resident(LIMIT_BYTES / 100 * percent);
+    report(85);
+    let snapshot = applier.snapshot();
+    report(111);
+    assert!(node.are_views_bloated());
+    drop(snapshot);
+    node.views_freed().await;
+    report(111);
+    assert!(node.memory.usage().free(Class::Connection) > LIMIT_BYTES / 10);
+    assert_eq!(connack(&mut bench, &connect("device", KEPT)).await, "CONNACK 00");
+
+    // The next snapshot may reuse that memory, but not add to it.
+    report(111);
+    let _snapshot = applier.snapshot();
+    assert!(!node.are_views_bloated());
+    report(113);
+    assert!(node.are_views_bloated());
+}
