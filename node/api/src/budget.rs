@@ -52,7 +52,11 @@ impl Meter {
 /// Reserves memory before a request is read or its response is built, and holds it until the response is written.
 pub(super) async fn meter(State(meter): State<Arc<Meter>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
-    let estimate = routes::of_request(&parts).map_or(0, |route| estimate(route, &parts));
+    let Some(route) = routes::of_request(&parts) else {
+        return next.run(Request::from_parts(parts, body)).await;
+    };
+    let (upload_bytes, body) = upload_size(route, &parts, body).await;
+    let estimate = estimate(route, upload_bytes);
     let caller = parts.extensions.get::<Caller>().cloned();
     let (1.., Some(caller), Some(member)) = (estimate, caller, meter.node.member()) else {
         return next.run(Request::from_parts(parts, body)).await;
@@ -70,13 +74,30 @@ pub(super) async fn meter(State(meter): State<Arc<Meter>>, request: Request, nex
     grant.run(Request::from_parts(parts, body), |request| next.run(request)).await
 }
 
+/// An upper bound of a body's size. Many clients send even small bodies chunked, so the start of such a body is read first.
+async fn upload_size(route: &Route, request: &Parts, body: Body) -> (usize, Body) {
+    if !request.headers.contains_key(header::TRANSFER_ENCODING) {
+        let length = text(&request.headers, header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
+        return (length.unwrap_or(0), body);
+    }
+    if route.max_body_bytes <= MAX_BODY_BYTES {
+        return (route.max_body_bytes, body);
+    }
+    let mut rest = body.into_data_stream();
+    let mut start = Vec::new();
+    while start.len() <= MAX_BODY_BYTES {
+        match rest.next().await {
+            Some(Ok(chunk)) => start.extend_from_slice(&chunk),
+            Some(Err(error)) => return (0, Body::from_stream(stream::iter([Err::<Bytes, _>(error)]))),
+            None => return (start.len(), start.into()),
+        }
+    }
+    (usize::MAX, Body::from_stream(stream::iter([Ok(Bytes::from(start))]).chain(rest)))
+}
+
 /// The peak memory of a request. 0: it is negligible, so bans and revocations never wait.
-fn estimate(route: &Route, request: &Parts) -> u64 {
-    let declared = match text(&request.headers, header::CONTENT_LENGTH) {
-        _ if request.headers.contains_key(header::TRANSFER_ENCODING) => usize::MAX,
-        length => length.and_then(|length| length.parse().ok()).unwrap_or(0),
-    };
-    let upload = declared.min(route.max_body_bytes);
+fn estimate(route: &Route, upload_bytes: usize) -> u64 {
+    let upload = upload_bytes.min(route.max_body_bytes);
     // An upload is held as received, as parsed, and as decoded.
     route.response_bytes + if upload > MAX_BODY_BYTES { 3 * upload as u64 } else { 0 }
 }
@@ -86,10 +107,8 @@ fn owner_of(caller: &Caller, request: &Parts) -> Owner {
     match (admission.key().or(admission.user()), admission.tenant(), request.extensions.get()) {
         (Some(name), Some(tenant), _) => Owner::ApiKey(tenant.qualify(name).into()),
         (Some(name), None, _) => Owner::ApiKey(name.into()),
-        // Anybody may read public metrics, and must not delay the operator or another scraper.
-        (None, _, Some(Via::Tcp(from))) if admission.role().is_none() => {
-            Owner::ApiKey(from.ip().to_string().into())
-        }
+        // A caller without a key must not delay the Unix socket, or a scraper on another host.
+        (None, _, Some(Via::Tcp(from))) => Owner::ApiKey(from.ip().to_string().into()),
         (None, ..) => Owner::Node,
     }
 }
@@ -324,16 +343,34 @@ mod tests {
         }
     }
 
-    #[test]
-    fn reads_and_large_uploads_are_metered_but_a_ban_is_not() {
-        let estimate = |method: Method, path: &str, name: &str, value: &str| {
-            let (parts, ()) = Request::builder().header(name, value).body(()).unwrap().into_parts();
-            super::estimate(routes::find(&method, path).unwrap(), &parts)
-        };
-        assert_eq!(estimate(Method::GET, "/api/v1/users", "content-length", "0"), LISTING_BYTES);
-        assert_eq!(estimate(Method::POST, "/api/v1/publish", "content-length", "100"), 0);
-        assert_eq!(estimate(Method::POST, "/api/v1/publish", "content-length", "1000000"), 3_000_000);
-        assert!(estimate(Method::POST, "/api/v1/publish", "transfer-encoding", "chunked") > 3_000_000);
-        assert_eq!(estimate(Method::PUT, "/api/v1/bans/{kind}/{value}", "transfer-encoding", "chunked"), 0);
+    #[tokio::test]
+    async fn reads_and_large_uploads_are_metered_but_bans_and_small_chunked_bodies_are_not() {
+        let publish = (Method::POST, "/api/v1/publish");
+        let unbounded = 3 * routes::find(&publish.0, publish.1).unwrap().max_body_bytes as u64;
+        for ((method, path), is_chunked, bytes, expected) in [
+            ((Method::GET, "/api/v1/users"), false, 0, LISTING_BYTES),
+            (publish.clone(), false, 100, 0),
+            (publish.clone(), false, 1_000_000, 3_000_000),
+            (publish.clone(), true, MAX_BODY_BYTES, 0),
+            (publish.clone(), true, 1_000_000, unbounded),
+            ((Method::PUT, "/api/v1/bans/{kind}/{value}"), true, 1_000_000, 0),
+        ] {
+            let request = match is_chunked {
+                true => Request::builder().header(header::TRANSFER_ENCODING, "chunked"),
+                false => Request::builder().header(header::CONTENT_LENGTH, bytes),
+            };
+            let (parts, ()) = request.body(()).unwrap().into_parts();
+            let sent: Vec<u8> = (0..bytes).map(|at| at as u8).collect();
+            let chunks: Vec<_> = sent.chunks(999).map(|chunk| Ok::<_, axum::Error>(chunk.to_vec())).collect();
+            let route = routes::find(&method, path).unwrap();
+            let (upload_bytes, body) =
+                upload_size(route, &parts, Body::from_stream(stream::iter(chunks))).await;
+            assert_eq!(
+                estimate(route, upload_bytes),
+                expected,
+                "{path}, {bytes} bytes, chunked: {is_chunked}"
+            );
+            assert_eq!(to_bytes(body, usize::MAX).await.unwrap(), sent);
+        }
     }
 }
