@@ -22,7 +22,7 @@ use crate::{
 struct Followed {
     /// The subscriptions that were looked at or changed.
     visited: usize,
-    /// The cost of the new subscriptions.
+    /// The cost of the new subscriptions, minus that of the removed ones.
     added_bytes: u64,
     is_starved: bool,
 }
@@ -121,7 +121,9 @@ impl SubscriptionHandler<'_> {
             self.remove_subscriptions(&key, &remove);
         }
         let mut followed = Followed { visited: count + remove.len(), ..Followed::default() };
-        let unaffordable = self.retain_affordable(user, client, &mut add, delayed);
+        // Otherwise a user without room would lose both the old and the new filter when a group's filter is edited.
+        let freed_bytes: u64 = remove.iter().map(|filter| persistent_subscription_cost(filter) as u64).sum();
+        let unaffordable = self.retain_affordable(user, client, &mut add, freed_bytes, delayed);
         if unaffordable > 0 {
             let owner = Owner::User(Arc::clone(user));
             self.cx.effects.push(Effect::OutOfMemory {
@@ -143,15 +145,17 @@ impl SubscriptionHandler<'_> {
                 }
             }
         }
+        followed.added_bytes = followed.added_bytes.saturating_sub(freed_bytes);
         followed
     }
 
-    /// Removes the new subscriptions that exceed the user's share of the state credit, and returns their number.
+    /// Removes the new subscriptions that exceed `freed_bytes` plus the user's share of the state credit, and returns their number.
     fn retain_affordable(
         &self,
         user: &str,
         client: &str,
         subscriptions: &mut Vec<Subscription>,
+        freed_bytes: u64,
         delayed: &DelayedMessages,
     ) -> u64 {
         let credit = self.cluster.state_credit().for_subscriptions();
@@ -163,7 +167,7 @@ impl SubscriptionHandler<'_> {
         let of_tenant = QuotaKey::of_client(client, None).map(|tenant| charges.of_key(tenant)).sum();
         // Charges ignore sharing, so they can add up to more than there is.
         let held = held_within_tenant(own, of_tenant).min(self.cluster.smallest_state_budget());
-        let mut room = share_of(credit, held);
+        let mut room = share_of(credit, held) + freed_bytes;
         let session = self.sessions.session(client);
         let wanted = subscriptions.len();
         subscriptions.retain(|Subscription { filter, .. }| {
@@ -204,7 +208,7 @@ pub(crate) fn follow_groups(
             subscriptions += followed.visited;
             cluster.credit.spend(followed.added_bytes);
             if followed.is_starved && cluster.checks_state_growth() {
-                cluster.settings.groups.starve(&user);
+                cluster.starve(&user);
             }
         }
         if let Some(next) = next {

@@ -3,9 +3,14 @@
 //! Memory estimates differ between nodes and releases, so `apply` must not read them. One node converts the free state
 //! budget into credit instead, and `apply` debits it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
+
+/// How long after the last refusal starved users are retried. Memory often returns too gradually for a grant to trigger that.
+pub(crate) const STARVED_RETRY_INTERVAL_MS: u64 = 60_000;
 
 /// How far [`StateCredit::spent`] may grow, in bytes.
 ///
@@ -24,6 +29,8 @@ pub struct StateCredit {
     spent: u64,
     /// `None`: unlimited.
     limits: Option<CreditLimits>,
+    /// When starved users are retried, on the replicated clock.
+    retry_at_ms: u64,
 }
 
 impl StateCredit {
@@ -53,6 +60,18 @@ impl StateCredit {
 impl Cluster {
     pub fn state_credit(&self) -> StateCredit {
         self.credit
+    }
+
+    /// Notes that a session of this user was refused a subscription of its groups.
+    pub(crate) fn starve(&mut self, user: &Arc<str>) {
+        self.settings.groups.starve(user);
+        self.credit.retry_at_ms = self.clock_ms() + STARVED_RETRY_INTERVAL_MS;
+    }
+
+    /// A retry restarts the walk of each user, so it waits for the walks in progress.
+    pub(crate) fn is_starved_retry_due(&self, now_ms: u64) -> bool {
+        let groups = &self.settings.groups;
+        !groups.starved.is_empty() && !groups.has_users_behind() && now_ms >= self.credit.retry_at_ms
     }
 
     /// `Command::Credit`.

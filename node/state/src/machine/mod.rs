@@ -412,6 +412,7 @@ impl State {
         routing.retained.has_expired(now_ms)
             || routing.work_queues.iter().any(|(_, queue)| queue.has_deadlines() || queue.is_due(cluster))
             || cluster.settings.has_due_work(cluster.clock_ms(), now_ms)
+            || cluster.is_starved_retry_due(now_ms)
     }
 
     /// The bounded background work of each step of the clock.
@@ -431,6 +432,9 @@ impl State {
             cx.effects.push(Effect::Settings(Change::RotateUsers { users, grace_ms: 0 }));
         }
         cluster.advance_rebalance();
+        if cluster.is_starved_retry_due(clock_ms) {
+            cluster.settings.groups.retry_starved();
+        }
         follow_groups(cluster, routing, sessions, queues, delayed, cx);
     }
 

@@ -5,6 +5,7 @@ use auth::{Banned, Rules, User};
 
 use super::store::restored;
 use super::*;
+use crate::cluster::credit::STARVED_RETRY_INTERVAL_MS;
 use crate::limits::{DelayedLimits, FOLLOWED_PER_STEP};
 
 const NO_MEMORY: Outcome = Outcome::Unchanged(Unchanged::NoMemory);
@@ -248,6 +249,35 @@ fn a_group_change_stops_at_its_share_of_the_credit_and_resumes_with_more() {
     grant(&mut rig, 0, 10 * CREDIT);
     assert_eq!(finish_group_changes(&mut rig), 0);
     assert_eq!(rig.state.counts().subscriptions, devices);
+}
+
+#[test]
+fn starved_users_are_retried_when_memory_returns_gradually() {
+    let mut rig = fleet(FEATURE_LEVEL, 20);
+    run(&mut rig, set_group(GROUP, &["cmd/%c"]));
+    grant(&mut rig, 1 << 20, 4_000);
+    run(&mut rig, join(GROUP, FLEET));
+    assert!(finish_group_changes(&mut rig) > 0);
+    while let credit @ ..100_000 = rig.state.cluster().state_credit().for_subscriptions() {
+        grant(&mut rig, 0, credit + credit / 2);
+    }
+    rig.tick(250);
+    assert!(rig.state.counts().subscriptions < 20);
+
+    assert!(rig.state.needs_tick(rig.state.cluster().clock_ms() + STARVED_RETRY_INTERVAL_MS));
+    rig.twin = Some(restored(&rig.state));
+    rig.tick(STARVED_RETRY_INTERVAL_MS);
+    assert_eq!(rig.state.counts().subscriptions, 20);
+}
+
+#[test]
+fn a_filter_of_a_group_can_be_replaced_without_credit() {
+    let mut rig = fleet(FEATURE_LEVEL, 3);
+    run(&mut rig, set_group(GROUP, &["fw/v1/#"]));
+    run(&mut rig, join(GROUP, FLEET));
+    grant(&mut rig, 0, 0);
+    assert_eq!(run(&mut rig, set_group(GROUP, &["fw/v2/#"])), Outcome::Ok);
+    assert_eq!((finish_group_changes(&mut rig), rig.state.counts().subscriptions), (0, 3));
 }
 
 #[test]
