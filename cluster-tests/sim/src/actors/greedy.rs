@@ -2,11 +2,14 @@
 //! invariants hold regardless.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
+use state::Change;
+use state::limits::GROUP_SUBSCRIPTIONS_MAX;
 
-use super::{Phase, Stage};
+use super::{Phase, Stage, group_operator};
 use crate::client::{ANSWER_TIMEOUT, Client, Parting};
 use crate::trace;
 use cluster_tests::mqtt::{self, Options, Packet, Prop, Props, Publish, Version, prop};
@@ -18,6 +21,8 @@ const PAYLOAD_BYTES: usize = 12 << 10;
 const PUBLISH_WINDOW: usize = 8;
 /// Each level that two filters share is a node in the topic index, so a pair costs far more than it adds to the log.
 const FILTER_LEVELS: usize = 150;
+/// Their subscriptions exceed the state budget, but their definitions leave room for those of other actors.
+const GROUPS: usize = 16;
 
 #[derive(Clone, Copy)]
 enum Role {
@@ -38,7 +43,47 @@ const CLIENTS: [(&str, Role); 4] = [
 ];
 
 pub fn clients(mut stage: impl FnMut() -> Stage) -> Vec<LocalBoxFuture<'static, turmoil::Result>> {
-    CLIENTS.into_iter().map(|(name, role)| run(name, role, stage()).boxed_local()).collect()
+    let mut actors: Vec<_> =
+        CLIENTS.into_iter().map(|(name, role)| run(name, role, stage()).boxed_local()).collect();
+    actors.push(join_groups(stage()).boxed_local());
+    actors
+}
+
+/// Grows the user's sessions through group changes, for which no node reserves memory.
+async fn join_groups(mut stage: Stage) -> turmoil::Result {
+    stage.begin().await;
+    let mut groups = Vec::new();
+    while stage.phases.now() == Phase::Faults && groups.len() < GROUPS {
+        let name: Arc<str> = format!("greedy-{}", groups.len()).into();
+        let filters = (0..GROUP_SUBSCRIPTIONS_MAX / 2).flat_map(|_| deep_filters(&mut stage));
+        let subscriptions = filters.map(|filter| filter.parse()).collect::<Result<_, _>>()?;
+        let join = Change::SetMembers { group: name.clone(), add: vec![USER.into()], remove: Vec::new() };
+        for change in [Change::SetGroup { name: name.clone(), subscriptions }, join] {
+            let node = stage.any_node();
+            let machine = stage.world.machine(node);
+            if let Some(call) =
+                machine.call(|broker| async move { broker.node.change_settings(change).await })
+            {
+                trace(&format!("{USER} changed {name}: {:?}", call.await.ok()));
+            }
+        }
+        groups.push(name);
+        stage.pause_during_faults(50, 300).await;
+    }
+    while stage.phases.now() == Phase::Faults {
+        stage.pause(50, 100).await;
+    }
+    // The state is still full, which must not prevent a removal.
+    for name in groups {
+        group_operator::apply(Change::RemoveGroup { name }, &mut stage).await;
+    }
+    stage.finish();
+    Ok(())
+}
+
+fn deep_filters(stage: &mut Stage) -> [String; 2] {
+    let (id, shared) = (stage.rng.between(0, u64::MAX), "/a".repeat(FILTER_LEVELS - 1));
+    ["b", "c"].map(|last| format!("y/{id}{shared}/{last}/#"))
 }
 
 async fn run(name: &'static str, role: Role, mut stage: Stage) -> turmoil::Result {
@@ -82,11 +127,7 @@ async fn act(role: Role, client: &mut Client, stage: &mut Stage) -> io::Result<(
         }
         Role::Subscribing => {
             while stage.phases.now() == Phase::Faults {
-                let pair = |_| {
-                    let (id, shared) = (stage.rng.between(0, u64::MAX), "/a".repeat(FILTER_LEVELS - 1));
-                    ["b", "c"].map(|last| format!("y/{id}{shared}/{last}/#"))
-                };
-                subscribe(client, (0..4).flat_map(pair)).await?;
+                subscribe(client, (0..4).flat_map(|_| deep_filters(stage))).await?;
                 client.idle(Duration::from_millis(100)).await?;
             }
         }
