@@ -15,14 +15,14 @@ fn burst(version: Version, ids: std::ops::Range<u16>, qos: u8) -> Vec<u8> {
     ids.flat_map(|id| publish(version, &message(id))).collect()
 }
 
-/// Leaves a burst in the node's buffer, and another in its socket. `last` follows them, and the socket is closed.
-fn leave_while_held(to: Transport, version: Version, id: &str, last: &[u8]) {
+/// Leaves a burst in the node's buffer, and another in its socket. `last` follows them.
+fn leave_while_held(to: Transport, version: Version, id: &str, last: &[u8]) -> Client {
     let options = Options::new(version, id).will(Will::new("wills", id, 1));
     let mut client = Client::connect(to, &options).expect("connects");
     client.send(&burst(version, 1..20, 1)).expect("sent");
     client.next_puback(SOON).expect("the burst was read");
     client.send(&[&burst(version, 0..BURST, 0), last].concat()).expect("sent");
-    client.crash();
+    client
 }
 
 #[test]
@@ -49,13 +49,18 @@ fn disconnect_discards_the_will_of_a_throttled_client_on_reset_and_on_takeover()
         for (how, last) in [("polite", &goodbye[..]), ("lost", &[]), ("farewell", &farewell)] {
             // The closed socket answers the node's next PUBACK with a reset.
             reset.push(format!("{how}-reset-{at}"));
-            leave_while_held(to, version, &reset[reset.len() - 1], last);
+            leave_while_held(to, version, &reset[reset.len() - 1], last).crash();
             let replaced = format!("{how}-replaced-{at}");
-            leave_while_held(to, version, &replaced, last);
+            leave_while_held(to, version, &replaced, last).crash();
             reconnect(&replaced);
+            // This client waits for the server to close the socket.
+            let open = format!("{how}-open-{at}");
+            let client = leave_while_held(to, version, &open, last);
+            reconnect(&open);
+            client.crash();
         }
         for how in ["lost", "farewell"] {
-            expected.extend([format!("{how}-reset-{at}"), format!("{how}-replaced-{at}")]);
+            expected.extend(["reset", "replaced", "open"].map(|end| format!("{how}-{end}-{at}")));
         }
     }
     eventually("the resets have arrived", SOON, || {

@@ -659,6 +659,7 @@ impl Loop {
                     self.adopt(TcpStream::from_std(stream), canonical(address), &ListenerOptions::new(kind));
                 }
             }
+            ToLoop::LookAhead(token) => self.look_ahead(token, LookaheadCause::Takeover),
             ToLoop::Barrier(barrier) => {
                 self.barriers.push(barrier, self.slots.len() + self.listeners.len() + 1)
             }

@@ -18,6 +18,8 @@ use super::turn_timer::TurnTimer;
 pub(super) enum ToLoop {
     /// A connection needs its owner.
     Attend(Token),
+    /// A connection is about to be taken over.
+    LookAhead(Token),
     /// Another thread has filled the outboxes of these connections, and has left the writing to their owner.
     Write(Vec<Token>),
     /// A socket in memory has something to read, or to accept.

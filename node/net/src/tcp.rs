@@ -150,6 +150,10 @@ impl Transport for TcpTransport {
         self.entrance.mailbox.post(ToLoop::Attend(self.token));
     }
 
+    fn request_lookahead(&self) {
+        self.entrance.mailbox.post(ToLoop::LookAhead(self.token));
+    }
+
     fn request_write(&self) -> bool {
         self.entrance.mailbox.request_write(self.token)
     }

@@ -278,6 +278,11 @@ impl Conn {
         self.transport.limits()
     }
 
+    /// See [`Transport::request_lookahead`].
+    pub fn request_lookahead(&self) {
+        self.transport.request_lookahead();
+    }
+
     pub(super) fn wake(&self) {
         self.transport.wake();
     }

@@ -100,6 +100,9 @@ pub trait Transport: Send + Sync + 'static {
         false
     }
 
+    /// Makes the owner [look ahead](super::Lookahead) for a DISCONNECT soon, because a takeover is imminent.
+    fn request_lookahead(&self) {}
+
     fn context(&self) -> &Context;
 
     /// The limits of the connection: [`Context::limits`] when it started.

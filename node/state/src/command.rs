@@ -164,6 +164,8 @@ pub enum Command {
     /// Asks a node to propose `Flushed`. Changes no state.
     Flush {
         node: NodeId,
+        /// The client whose connection is about to be taken over.
+        client: Option<Arc<str>>,
     },
     /// Follows all that the origin had proposed when it applied the entry `upto`. Changes no state.
     Flushed {

@@ -1,6 +1,6 @@
 //! Waits until the commands that another node has proposed so far are applied here. A node's commands reach the log in
 //! order, so its answer to [`Command::Flush`] follows all of them. It first reads its sockets, where a DISCONNECT may
-//! be waiting for a busy event loop.
+//! be waiting for a busy event loop, or behind the packets of a client that is held back.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -45,9 +45,10 @@ impl Flushes {
     }
 
     /// Calls `resume` when `node` has answered, after [`FLUSH_TIMEOUT`], or when this node's epoch has ended.
-    pub(crate) fn request(self: &Arc<Self>, node: NodeId, resume: Resume) {
+    pub(crate) fn request(self: &Arc<Self>, node: NodeId, client: Arc<str>, resume: Resume) {
         let this = self.clone();
-        self.node.log.submit(Proposal::of_node(Command::Flush { node }), move |result| {
+        let client = self.node.state().cluster().can_flush_clients().then_some(client);
+        self.node.log.submit(Proposal::of_node(Command::Flush { node, client }), move |result| {
             let Ok(applied) = result else { return resume() };
             let (index, deadline) = (applied.at.index, env::now() + FLUSH_TIMEOUT);
             this.waiters.lock().push(Waiter { node, index, deadline, resume });
@@ -59,7 +60,12 @@ impl Flushes {
         let mut is_requested = false;
         for command in &pack.commands {
             match *command {
-                Command::Flush { node } => is_requested |= node == self.node.me,
+                Command::Flush { node, ref client } if node == self.node.me => {
+                    is_requested = true;
+                    if let Some(conn) = client.as_ref().and_then(|client| self.node.clients.get(client)) {
+                        conn.request_lookahead();
+                    }
+                }
                 Command::Flushed { upto } => {
                     self.resume(|waiter| waiter.node == pack.origin && waiter.index <= upto);
                 }

@@ -200,7 +200,8 @@ impl ConnectHandler {
         let this = self.clone();
         if let Some(node) = self.node_to_flush(&pending) {
             pending.has_flushed = true;
-            return self.flushes.request(node, Box::new(move || this.claim_again(pending)));
+            let client = pending.claim.client.clone();
+            return self.flushes.request(node, client, Box::new(move || this.claim_again(pending)));
         }
         let client = &pending.claim.client;
         let requester = Requester::client(Owner::of_client(pending.claim.user(), client), client.clone());

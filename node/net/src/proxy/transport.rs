@@ -94,6 +94,10 @@ impl Transport for ProxiedTransport {
         self.below.wake();
     }
 
+    fn request_lookahead(&self) {
+        self.below.request_lookahead();
+    }
+
     fn request_write(&self) -> bool {
         self.below.request_write()
     }

@@ -214,6 +214,10 @@ impl Transport for TlsTransport {
         self.tcp.wake();
     }
 
+    fn request_lookahead(&self) {
+        self.tcp.request_lookahead();
+    }
+
     fn request_write(&self) -> bool {
         self.tcp.request_write()
     }

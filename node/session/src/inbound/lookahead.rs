@@ -20,6 +20,8 @@ const DISCONNECT_HEADER: u8 = 0xe0;
 pub enum LookaheadCause {
     /// The client has closed its side. Its packets are still processed, so they need room in its share of the buffers.
     HungUp,
+    /// Another connection claims the client ID. That may fail, so the packets need room too.
+    Takeover,
     /// The connection is about to end, and its packets with it.
     Ending,
 }
@@ -46,7 +48,7 @@ impl Inbound {
             return None;
         }
         let will = conn.context().service.will(conn)?;
-        self.rare.get_or_insert_default().has_looked_ahead = true;
+        self.rare.get_or_insert_default().has_looked_ahead |= cause == LookaheadCause::HungUp;
         Some(Lookahead { inbound: self, conn, will, cause, searched: 0 })
     }
 
@@ -93,7 +95,7 @@ impl Lookahead<'_> {
         }
         let is_within_limit = bytes.len() < LOOKAHEAD_BYTES_MAX;
         // Without room, the search continues when the client is held the next time.
-        self.inbound.rare.get_or_insert_default().has_looked_ahead = has_room;
+        self.inbound.rare.get_or_insert_default().has_looked_ahead &= has_room;
         has_room && is_within_limit
     }
 
@@ -117,7 +119,7 @@ impl Lookahead<'_> {
 
     fn found(&mut self, why: Ended) {
         self.inbound.rare.get_or_insert_default().disconnect_ahead = Some(why);
-        if self.cause == LookaheadCause::HungUp {
+        if self.cause != LookaheadCause::Ending {
             self.conn.context().service.disconnecting(self.conn, why);
         }
     }

@@ -300,6 +300,11 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// [`Command::Flush`](crate::Command::Flush) can name a client.
+    pub fn can_flush_clients(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// `apply` enforces memory quotas and the [state credit](crate::CreditLimits).
     #[inline]
     pub fn checks_state_growth(&self) -> bool {

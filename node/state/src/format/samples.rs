@@ -46,7 +46,10 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("FlowDrop", Command::Flow(FlowCommand { drops: true, ..flow(advance) })),
         ("ClaimWithCredential", Command::Claim(claim)),
         ("AuthorizedByKey", authorized(key, Command::Publish(publish))),
-        ("AuthorizedWithoutKeys", authorized(ApiCredential::NoKeys, Command::Flush { node: 1 })),
+        (
+            "AuthorizedWithoutKeys",
+            authorized(ApiCredential::NoKeys, Command::Flush { node: 1, client: None }),
+        ),
         (
             "Disconnecting",
             Command::Disconnecting {
@@ -110,7 +113,7 @@ fn nodes() -> Samples {
         ("Removed", Command::Removed { node: 1 }),
         ("Raise", Command::Raise { level: 16 }),
         ("Part", Command::Part { bytes: vec![7; 130].into(), last: false }),
-        ("Flush", Command::Flush { node: 1 }),
+        ("Flush", Command::Flush { node: 1, client: None }),
         ("Flushed", Command::Flushed { upto: 1 }),
         ("Tick", Command::Tick { elapsed_ms: 250 }),
         ("Clock", Command::Clock { now_ms: 250 }),
@@ -448,5 +451,8 @@ fn work_queues() -> Samples {
 }
 
 pub(super) fn samples_since_0_4() -> Samples {
-    vec![("Credit", Command::Credit(crate::CreditLimits { definitions: 2, subscriptions: 1 }))]
+    vec![
+        ("Credit", Command::Credit(crate::CreditLimits { definitions: 2, subscriptions: 1 })),
+        ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
+    ]
 }

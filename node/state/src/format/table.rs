@@ -102,7 +102,7 @@ commands! {
     [29, 1] since V0_1_SECOND: Delayed(DelayedChange::Deliver { rules, due, forbidden });
     [29, 2] since V0_1_SECOND: Delayed(DelayedChange::Cancel { id });
 
-    [32] since V0_1_THIRD: Flush { node };
+    [32] since V0_1_THIRD: Flush { node; 1 => client since V0_4 };
     [33] since V0_1_THIRD: Flushed { upto };
     [34] since V0_1_THIRD: Clock { now_ms };
     [35] since V0_1_THIRD: ClockReport(report);

@@ -240,7 +240,7 @@ fn fenced_claims_are_read_as_they_were_first_written() {
     let log_in = Claim { login: Some(login("ann", "web")), ..persistent("c") };
     let commands = [
         ("FencedLogIn", Command::Claim(Claim { seen: Some(7), ..log_in })),
-        ("Flush", Command::Flush { node: 3 }),
+        ("Flush", Command::Flush { node: 3, client: None }),
         ("Flushed", Command::Flushed { upto: 9 }),
     ];
     let now = commands.each_ref().map(|(name, command)| ((*name).to_owned(), in_format_1(command)));
