@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use accounting::{Owner, share_of};
-use auth::{Rules, SubscriptionTemplate};
+use auth::{Rules, SubscriptionTemplate, User};
 use mqtt::{Message, tenant};
 
 use super::State;
@@ -47,8 +47,8 @@ pub(super) enum Demand<'a> {
     Retained(&'a Publish),
     /// As `Session`, for a delayed message.
     Delayed { message: &'a Message, user: Option<&'a str>, exactly_once: Option<(Incarnation, u16)> },
-    /// A definition of this many bytes, which must fit the state credit.
-    Definition(usize),
+    /// A definition, which must fit the state credit.
+    Definition { tenant: Option<&'a str>, bytes: usize },
     /// A group's definition must fit the credit, and the subscriptions that it adds must fit the members' quotas.
     GroupSubscriptions { group: &'a str, templates: &'a [SubscriptionTemplate] },
     /// As `GroupSubscriptions`, for new members.
@@ -56,12 +56,17 @@ pub(super) enum Demand<'a> {
 }
 
 impl<'a> Demand<'a> {
-    /// The tenant that is charged for a group's definition.
+    /// The tenant whose quota is charged for a group's definition.
     fn group_tenant(self) -> Option<&'a str> {
         let (Self::GroupSubscriptions { group, .. } | Self::GroupMembers { group, .. }) = self else {
             return None;
         };
-        tenant::split_name(group).map(|(tenant, _)| tenant)
+        tenant_of(group)
+    }
+
+    /// The tenant whose share of the credit a definition must fit.
+    fn defining_tenant(self) -> Option<&'a str> {
+        if let Self::Definition { tenant, .. } = self { tenant } else { self.group_tenant() }
     }
 }
 
@@ -163,11 +168,17 @@ impl State {
     fn growth_of_change<'a>(&self, change: &'a Change) -> Growth<'a> {
         let settings = self.settings();
         match change {
-            Change::SetUser { name, user } if settings.user(name).is_none() => {
-                definition(settings.users_cost(&[(Arc::clone(name), user.clone())], false), 0)
+            Change::SetUser { name, user } if settings.user(name).is_none() => definition(
+                tenant_of(name),
+                settings.users_cost(&[(Arc::clone(name), user.clone())], false),
+                0,
+            ),
+            Change::SetUsers { users, .. } => {
+                definition(tenant_of_all(users), settings.users_cost(users, false), 0)
             }
-            Change::SetUsers { users, .. } => definition(settings.users_cost(users, false), 0),
-            Change::RotateUsers { users, .. } => definition(settings.users_cost(users, true), 0),
+            Change::RotateUsers { users, .. } => {
+                definition(tenant_of_all(users), settings.users_cost(users, true), 0)
+            }
             Change::SetGroup { name, subscriptions }
             | Change::ScopedGroup { name, change: GroupChange::Set { subscriptions }, .. } => {
                 Growth::Checked(Demand::GroupSubscriptions { group: name, templates: subscriptions })
@@ -177,15 +188,16 @@ impl State {
                 Growth::Checked(Demand::GroupMembers { group, users: add })
             }
             Change::SetFlow { name, text, .. } => definition(
+                tenant_of(name),
                 flow_cost(name, text),
                 settings.flow(name).map_or(0, |old| flow_cost(name, &old.text)),
             ),
             Change::SetSchema { name, descriptor_set, .. } => {
                 let old = settings.schemas().get(name).map_or(0, |old| name.len() + old.len());
-                definition(name.len() + descriptor_set.len(), old)
+                definition(None, name.len() + descriptor_set.len(), old)
             }
             Change::SetTenant { tenant, .. } if settings.tenant(tenant.name()).is_none() => {
-                definition(DECLARATION_BYTES, 0)
+                definition(None, DECLARATION_BYTES, 0)
             }
             Change::SetTenantRules { tenant, rules, .. } => {
                 let none = Rules::default();
@@ -193,7 +205,7 @@ impl State {
                 if allow_rules(rules) <= allow_rules(old) {
                     return Growth::Exempt;
                 }
-                definition(rules.0.len() * RULE_BYTES, old.0.len() * RULE_BYTES)
+                definition(Some(tenant.name()), rules.0.len() * RULE_BYTES, old.0.len() * RULE_BYTES)
             }
             // Replacing a leaked API key takes a new one.
             Change::Ban { .. }
@@ -214,11 +226,11 @@ impl State {
         }
     }
 
-    fn growth_of_stream(&self, command: &StreamCommand) -> Growth<'static> {
+    fn growth_of_stream<'a>(&self, command: &'a StreamCommand) -> Growth<'a> {
         match command {
             StreamCommand::Declare { name, config, .. } => {
                 let old = self.streams().get(name).map_or(0, |old| sink_cost(&old.config.filters));
-                definition(sink_cost(&config.filters), old)
+                definition(tenant_of(name), sink_cost(&config.filters), old)
             }
             StreamCommand::Erase(_) => Growth::Exempt,
             StreamCommand::Read(_) | StreamCommand::Finish(_) => Growth::Bounded,
@@ -230,11 +242,11 @@ impl State {
         }
     }
 
-    fn growth_of_work_queue(&self, command: &WorkCommand) -> Growth<'static> {
+    fn growth_of_work_queue<'a>(&self, command: &'a WorkCommand) -> Growth<'a> {
         match command {
             WorkCommand::Declare { name, config, .. } => {
                 let old = self.work_queues().get(name).map_or(0, |old| sink_cost(&old.config.filters));
-                definition(sink_cost(&config.filters), old)
+                definition(tenant_of(name), sink_cost(&config.filters), old)
             }
             WorkCommand::Report(_)
             | WorkCommand::Bury { .. }
@@ -252,23 +264,25 @@ impl State {
     /// The outcome of the refused command.
     pub(super) fn admit(&self, demand: Demand<'_>, effects: &mut Vec<Effect>) -> Result<u64, Outcome> {
         let bytes = self.credit_cost(demand) as u64;
-        let tenant = demand.group_tenant();
-        let within_quotas = self.charges().check(tenant.map(QuotaKey::tenant).into_iter(), bytes);
+        let within_quotas =
+            self.charges().check(demand.group_tenant().map(QuotaKey::tenant).into_iter(), bytes);
         if let Err(refusal) = within_quotas.and_then(|()| self.check_memory_quotas(demand)) {
             let exceeded = refusal.clone().report(1, effects);
             return Err(match demand {
                 Demand::Session { .. } => Outcome::OverQuota(exceeded),
                 Demand::Retained(_) | Demand::Delayed { .. } => Outcome::Refused(refusal.into()),
                 Demand::PreparedSession { .. }
-                | Demand::Definition(_)
+                | Demand::Definition { .. }
                 | Demand::GroupSubscriptions { .. }
                 | Demand::GroupMembers { .. } => Outcome::Unchanged(Unchanged::OverQuota(exceeded)),
             });
         }
         let mut room = self.cluster.credit.for_definitions();
-        // Groups are the one kind of definition with which a single tenant could exhaust the credit.
+        let tenant = demand.defining_tenant();
         if let Some(tenant) = tenant {
-            room = share_of(room, self.settings().groups.tenant_bytes(tenant) as u64);
+            // The maximums of the other kinds are low.
+            let held = self.settings().groups.tenant_bytes(tenant) + self.settings().user_bytes.get(tenant);
+            room = share_of(room, held as u64);
         }
         if bytes > room {
             let owner = tenant.map_or(Owner::Node, |tenant| Owner::Tenant(tenant.into()));
@@ -280,7 +294,7 @@ impl State {
 
     fn credit_cost(&self, demand: Demand<'_>) -> usize {
         match demand {
-            Demand::Definition(bytes) => bytes,
+            Demand::Definition { bytes, .. } => bytes,
             Demand::GroupSubscriptions { group, templates } => {
                 let old =
                     self.settings().user_group(group).map_or(0, |old| group_cost(group, &old.subscriptions));
@@ -331,7 +345,7 @@ impl State {
                     self.settings().user_group(group).map_or(0, |group| templates_cost(&group.subscriptions));
                 self.check_members(self.joining(group, users).into_iter(), bytes)
             }
-            Demand::Definition(_) => Ok(()),
+            Demand::Definition { .. } => Ok(()),
         }
     }
 
@@ -383,8 +397,18 @@ impl State {
     }
 }
 
-fn definition(new_bytes: usize, old_bytes: usize) -> Growth<'static> {
-    Growth::Checked(Demand::Definition(new_bytes.saturating_sub(old_bytes)))
+fn definition(tenant: Option<&str>, new_bytes: usize, old_bytes: usize) -> Growth<'_> {
+    Growth::Checked(Demand::Definition { tenant, bytes: new_bytes.saturating_sub(old_bytes) })
+}
+
+fn tenant_of(name: &str) -> Option<&str> {
+    tenant::split_name(name).map(|(tenant, _)| tenant)
+}
+
+/// `None` for a mixed batch, which only a key outside tenants can send.
+fn tenant_of_all(users: &[(Arc<str>, User)]) -> Option<&str> {
+    let first = tenant_of(&users.first()?.0)?;
+    users.iter().all(|(name, _)| tenant_of(name) == Some(first)).then_some(first)
 }
 
 fn allow_rules(rules: &Rules) -> usize {

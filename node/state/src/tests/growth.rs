@@ -295,6 +295,27 @@ fn the_groups_of_a_tenant_stop_at_its_quota_or_its_share_and_leave_credit_for_ot
 }
 
 #[test]
+fn the_users_of_a_tenant_stop_at_its_share_and_leave_credit_for_others() {
+    let mut rig = fleet(FEATURE_LEVEL, 0);
+    grant(&mut rig, 50_000, 0);
+    let name = |tenant: &str, n: usize| format!("$tenant/{tenant}/{n}-{}", "x".repeat(1_000));
+    let add = |name: String| {
+        Command::Settings(Change::SetUsers { users: [(name.into(), User::default())].into(), replace: false })
+    };
+    let added = (0..100).take_while(|n| run(&mut rig, add(name("acme", *n))) == Outcome::Ok).count();
+    assert!((30..50).contains(&added), "{added}");
+    assert!(
+        matches!(&rig.effects[..], [Effect::OutOfMemory { owner: Owner::Tenant(name), .. }] if &**name == "acme")
+    );
+    assert_eq!(run(&mut rig, add(name("other", 0))), Outcome::Ok);
+
+    for n in 0..added {
+        run(&mut rig, Command::Settings(Change::RemoveUser { name: name("acme", n).into() }));
+    }
+    assert_eq!(rig.state.settings().user_bytes.get("acme"), 0);
+}
+
+#[test]
 fn a_removed_group_leaves_no_starved_user_and_no_memory() {
     let mut rig = fleet(FEATURE_LEVEL, 1);
     grant(&mut rig, 1 << 20, 0);

@@ -5,6 +5,7 @@ mod local_names;
 mod rotation;
 pub(crate) mod schemas;
 pub(crate) mod scoped;
+mod tenant_bytes;
 pub(crate) mod tenants;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use self::local_names::LocalNames;
 use self::rotation::PreviousCredentials;
 use self::schemas::Schemas;
 use self::scoped::GroupChange;
+use self::tenant_bytes::TenantBytes;
 use self::tenants::{TenantConfig, Tenants};
 use self::user_groups::{UserGroup, UserGroups};
 use self::users::UserBatch;
@@ -191,6 +193,8 @@ pub struct Settings {
     shapes: Shapes,
     /// Memory of the users' hashes and verifiers.
     credential_bytes: usize,
+    /// Memory of each tenant's users.
+    pub(crate) user_bytes: TenantBytes,
     rules: Rules,
     /// Of the rules: how often they have been replaced.
     revision: u64,
@@ -244,6 +248,7 @@ impl Settings {
             local_names: _,
             shapes: _,
             credential_bytes: _,
+            user_bytes: _,
             revision: _,
             other_forms: _,
             ends: _,
@@ -280,6 +285,7 @@ impl Settings {
             local_names: _,
             shapes: _,
             credential_bytes: _,
+            user_bytes: _,
             revision: _,
             other_forms: _,
             ends: _,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use util::heap;
 
 use super::Change;
+use super::tenant_bytes::TenantBytes;
 use crate::cow::CowMap;
 use crate::limits::{
     GROUP_MEMBERS_MAX, GROUP_SUBSCRIPTIONS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, MEMBERSHIPS_MAX,
@@ -39,7 +40,7 @@ pub(crate) struct UserGroups {
     /// The sum of [`group_cost`] and [`membership_cost`] over all groups and their members.
     bytes: usize,
     /// The part of `bytes` that each tenant is charged.
-    tenant_bytes: CowMap<usize>,
+    tenant_bytes: TenantBytes,
     /// Users whose clients may lack something of their groups, and the cursor into these clients.
     behind: BTreeMap<Arc<str>, Box<str>>,
     /// Users with a session that was refused a subscription of its groups. They are retried when there may be room.
@@ -210,15 +211,11 @@ impl UserGroups {
     /// One of a group's costs is `after` instead of `before`.
     fn charge(&mut self, group: &str, before: usize, after: usize) {
         self.bytes = self.bytes + after - before;
-        let Some((tenant, _)) = tenant::split_name(group) else { return };
-        match self.tenant_bytes(tenant) + after - before {
-            0 => self.tenant_bytes.remove(tenant),
-            bytes => self.tenant_bytes.insert(tenant.into(), bytes),
-        };
+        self.tenant_bytes.charge(group, before, after);
     }
 
     pub(crate) fn tenant_bytes(&self, tenant: &str) -> usize {
-        self.tenant_bytes.get(tenant).copied().unwrap_or(0)
+        self.tenant_bytes.get(tenant)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {

@@ -24,6 +24,13 @@ pub(super) fn credential_bytes(user: &User) -> usize {
     heap::block(hash) + heap::block(user.scram.as_deref().map_or(0, str::len))
 }
 
+fn user_cost(name: &str, user: &User) -> usize {
+    (heap::table::<(Arc<str>, User)>(1) + 1)
+        + heap::arc(name.len())
+        + credential_bytes(user)
+        + LocalNames::cost(name)
+}
+
 impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
@@ -57,15 +64,16 @@ impl Settings {
         }
         shape(&user).into_iter().for_each(|shape| self.shapes.add(shape));
         self.credential_bytes += credential_bytes(&user);
+        self.user_bytes.charge(&name, 0, user_cost(&name, &user));
         match self.users.insert(Arc::clone(&name), user) {
-            Some(before) => self.uncount(&before),
+            Some(before) => self.uncount(&name, &before),
             None => self.local_names.insert(&name),
         }
     }
 
     pub(super) fn remove_user(&mut self, name: &str) -> Result<(), Unchanged> {
         let removed = self.users.remove(name).ok_or(Unchanged::NotFound)?;
-        self.uncount(&removed);
+        self.uncount(name, &removed);
         self.previous.remove(name);
         self.local_names.remove(name);
         Ok(())
@@ -100,9 +108,10 @@ impl Settings {
         oldest.chain(self.local_names.all_younger().filter_map(|name| self.users.get_key_value(name)))
     }
 
-    fn uncount(&mut self, user: &User) {
+    fn uncount(&mut self, name: &str, user: &User) {
         shape(user).into_iter().for_each(|shape| self.shapes.remove(shape));
         self.credential_bytes -= credential_bytes(user);
+        self.user_bytes.charge(name, user_cost(name, user), 0);
     }
 
     /// Applies a batch atomically. Returns the users that are new or have a new password.
@@ -147,12 +156,7 @@ impl Settings {
     pub fn users_cost(&self, users: &[(Arc<str>, User)], is_rotation: bool) -> usize {
         let cost = |(name, user): &(Arc<str>, User)| match self.user(name).filter(|_| !is_rotation) {
             Some(stored) => credential_bytes(user).saturating_sub(credential_bytes(stored)),
-            None => {
-                (heap::table::<(Arc<str>, User)>(1) + 1)
-                    + heap::arc(name.len())
-                    + credential_bytes(user)
-                    + LocalNames::cost(name)
-            }
+            None => user_cost(name, user),
         };
         users.iter().map(cost).sum()
     }
