@@ -393,7 +393,9 @@ impl State {
     pub fn definition_bytes(&self) -> usize {
         let streams = self.streams().iter().map(|(_, stream)| sink_cost(&stream.config.filters));
         let queues = self.work_queues().iter().map(|(_, queue)| sink_cost(&queue.config.filters));
-        self.settings().heap_bytes() + streams.chain(queues).sum::<usize>()
+        self.settings().heap_bytes()
+            + self.settings().flows.running_bytes()
+            + streams.chain(queues).sum::<usize>()
     }
 }
 

@@ -151,6 +151,17 @@ fn every_definition_needs_credit_for_at_least_its_memory() {
     }
 }
 
+/// A node was measured to take 270 kB for a flow of 13 kB.
+#[test]
+fn a_flow_needs_credit_for_its_plan() {
+    let (mut rig, text) = (Rig::new(1), "x".repeat(13_000));
+    grant(&mut rig, 270_000, 0);
+    assert_eq!(run(&mut rig, set_flow(&text)), NO_MEMORY);
+    grant(&mut rig, 300_000, 0);
+    assert_eq!(run(&mut rig, set_flow(&text)), Outcome::Ok);
+    assert!(rig.state.definition_bytes() > 270_000);
+}
+
 #[test]
 fn a_grant_in_flight_does_not_forget_what_was_spent_meanwhile() {
     let mut rig = Rig::new(1);

@@ -10,6 +10,9 @@ use crate::outcome::Unchanged;
 
 /// The memory of a flow besides its name and text.
 const FLOW_BYTES: usize = 1 << 10;
+/// What every node takes to run a flow, outside the state: a fixed part, and its plan per byte of text.
+const RUNNING_BYTES: usize = 8 << 10;
+const PLAN_BYTES_PER_BYTE: usize = 20;
 
 /// A flow as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,9 +41,9 @@ pub(crate) struct Flows {
     revision: u64,
 }
 
-/// The memory of a flow's definition and its empty queue.
+/// The memory of a flow's definition, its empty queue and its plan.
 pub(crate) fn flow_cost(name: &str, text: &str) -> usize {
-    FLOW_BYTES + size(name, text)
+    FLOW_BYTES + RUNNING_BYTES + (1 + PLAN_BYTES_PER_BYTE) * size(name, text)
 }
 
 fn size(name: &str, text: &str) -> usize {
@@ -99,9 +102,13 @@ impl Flows {
         self.sparkplug_flows > 0
     }
 
-    /// The sum of [`flow_cost`].
     pub(super) fn heap_bytes(&self) -> usize {
         self.all.len() * FLOW_BYTES + self.bytes
+    }
+
+    /// The rest of the sum of [`flow_cost`].
+    pub(crate) fn running_bytes(&self) -> usize {
+        self.all.len() * RUNNING_BYTES + PLAN_BYTES_PER_BYTE * self.bytes
     }
 
     /// Makes nodes reload their flows.
