@@ -385,7 +385,9 @@ impl Flows {
     /// Starts a new flow.
     fn begin(&self, name: Arc<str>, folder: &str, has_files: bool, plan: &Arc<Plan>) -> Arc<Flow> {
         let counters = Counters::new(&self.drops);
-        let queue = Queue::new(self.folder.join(folder), has_files, self.keeper.clone(), counters.clone());
+        let tenant = plan.tenant.as_ref().map(mqtt::Tenant::name);
+        let queue =
+            Queue::new(self.folder.join(folder), has_files, tenant, self.keeper.clone(), counters.clone());
         let flow = Flow::new(name.clone(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan.clone());
         let worker = self.spawn_worker(&flow, Box::new(Reader::new(queue)), true, plans);

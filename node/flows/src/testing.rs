@@ -48,7 +48,7 @@ pub fn keeper(epoch: u64, limits: Limits) -> Arc<Keeper> {
 pub fn queue(folder: &Path, keeper: &Arc<Keeper>) -> (Arc<Queue>, Arc<Counters>) {
     let counters = Counters::new(&Arc::default());
     let has_files = folder.exists();
-    let queue = Queue::new(folder.to_owned(), has_files, keeper.clone(), counters.clone());
+    let queue = Queue::new(folder.to_owned(), has_files, None, keeper.clone(), counters.clone());
     if has_files {
         queue.open();
     }

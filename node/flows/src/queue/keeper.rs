@@ -5,10 +5,11 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use accounting::share_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -64,6 +65,8 @@ pub(crate) struct Keeper {
     knows_free: AtomicBool,
     /// Of all queues: what [`Size`] has, in its order.
     used: [AtomicU64; 3],
+    /// See [`Self::tenant_memory`].
+    tenants: Mutex<HashMap<Box<str>, Weak<AtomicU64>>>,
     looks: AtomicU64,
     /// While the files approach their limit: half the size of the largest queue.
     endangered_bytes: AtomicU64,
@@ -99,6 +102,7 @@ impl Keeper {
             free_bytes,
             knows_free: AtomicBool::new(false),
             used: Default::default(),
+            tenants: Mutex::default(),
             looks: AtomicU64::new(0),
             endangered_bytes: AtomicU64::new(u64::MAX),
             listed: Mutex::default(),
@@ -148,6 +152,22 @@ impl Keeper {
     pub(super) fn memory_room(&self) -> u64 {
         let is_full = self.used().recent >= self.limits.memory_bytes;
         if is_full { 0 } else { self.limits.memory_bytes / SHARE_OF_MEMORY }
+    }
+
+    /// The counter of the [queued bytes](Self::queued_bytes) that all flows of a tenant share.
+    pub(super) fn tenant_memory(&self, tenant: &str) -> Arc<AtomicU64> {
+        let mut tenants = self.tenants.lock();
+        tenants.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            tenants.retain(|_, held| held.strong_count() > 0);
+            let held = Arc::default();
+            tenants.insert(tenant.into(), Arc::downgrade(&held));
+            held
+        })
+    }
+
+    /// Whether a tenant whose flows hold `held` in memory may add `bytes`. Its first message may have any size.
+    pub(super) fn is_within_share(&self, held: u64, bytes: u64) -> bool {
+        held == 0 || bytes <= share_of(self.limits.memory_bytes.saturating_sub(self.used().recent), held)
     }
 
     /// Messages should leave the memory at once.

@@ -14,7 +14,7 @@ mod tests;
 use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
@@ -58,6 +58,8 @@ pub(crate) struct Queue {
     folder: PathBuf,
     keeper: Arc<Keeper>,
     counters: Arc<Counters>,
+    /// See [`Keeper::tenant_memory`]. `None`: the flow belongs to no tenant.
+    tenant_memory: Option<Arc<AtomicU64>>,
     inner: Mutex<Inner>,
     /// Tells the worker of new messages.
     some: Notify,
@@ -68,7 +70,13 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// A queue without files, if `has_files` is not set. Otherwise it has to be [opened](Self::open).
-    pub fn new(folder: PathBuf, has_files: bool, keeper: Arc<Keeper>, counters: Arc<Counters>) -> Arc<Self> {
+    pub fn new(
+        folder: PathBuf,
+        has_files: bool,
+        tenant: Option<&str>,
+        keeper: Arc<Keeper>,
+        counters: Arc<Counters>,
+    ) -> Arc<Self> {
         let index = QueueIndex::new(keeper.queue_bytes());
         let inner = Inner {
             index,
@@ -79,7 +87,17 @@ impl Queue {
         };
         let (some, gone) = (Notify::new(), Notify::new());
         let is_gone = AtomicBool::new(false);
-        Arc::new(Self { folder, keeper, counters, inner: Mutex::new(inner), some, is_gone, gone })
+        let tenant_memory = tenant.map(|tenant| keeper.tenant_memory(tenant));
+        Arc::new(Self {
+            folder,
+            keeper,
+            counters,
+            tenant_memory,
+            inner: Mutex::new(inner),
+            some,
+            is_gone,
+            gone,
+        })
     }
 
     /// Finds what an earlier process has left. Blocks. New messages are taken meanwhile.
@@ -108,6 +126,10 @@ impl Queue {
         let before = inner.index.size;
         let result = change(&mut inner);
         self.keeper.account(before, inner.index.size);
+        if let Some(held) = &self.tenant_memory {
+            // Overflow wraps around, so this subtracts as well.
+            held.fetch_add(inner.index.size.recent.wrapping_sub(before.recent), Ordering::Relaxed);
+        }
         result
     }
 
@@ -130,7 +152,12 @@ impl Queue {
                 )
                 .into());
             }
-            if inner.index.size.recent >= room {
+            let exceeds_share = |held: &Arc<AtomicU64>| {
+                !self
+                    .keeper
+                    .is_within_share(held.load(Ordering::Relaxed), waiting.arrival.size_bytes() as u64)
+            };
+            if inner.index.size.recent >= room || self.tenant_memory.as_ref().is_some_and(exceeds_share) {
                 return Err(Cow::Borrowed(MEMORY_FULL));
             }
             inner.tenants.add(&waiting.arrival, self.keeper.file_bytes());

@@ -189,13 +189,35 @@ fn many_targets_that_are_away_share_the_memory() {
 }
 
 #[test]
+fn the_flows_of_one_tenant_leave_memory_for_another() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let keeper = keeper(1, Limits { memory_bytes: 1 << 20, disk_bytes: 1 << 30 });
+    let flow_of = |tenant: &str, n: usize| {
+        let counters = Counters::new(&Arc::default());
+        let folder = dir.path().join(format!("{tenant}-{n}"));
+        (Queue::new(folder, false, Some(tenant), keeper.clone(), counters.clone()), counters)
+    };
+    let greedy: Vec<_> = (0..20).map(|n| flow_of("greedy", n)).collect();
+    for (queue, _) in &greedy {
+        push(queue, &keeper, 0..2_000);
+    }
+    assert!(greedy[19].1.status().dropped > 0);
+    let (calm, counters) = flow_of("calm", 0);
+    push(&calm, &keeper, 0..50);
+    assert_eq!(counters.status().dropped, 0);
+
+    greedy.iter().for_each(|(queue, _)| queue.remove());
+    assert_eq!(keeper.tenant_memory("greedy").load(Ordering::Relaxed), 0);
+}
+
+#[test]
 fn without_room_in_memory_new_messages_are_dropped() {
     let dir = tempfile::tempdir().expect("a folder");
     // A file where the folder should be.
     fs::write(dir.path().join("f"), "").expect("written");
     let keeper = keeper(1, Limits { memory_bytes: 64 << 10, disk_bytes: 1 << 20 });
     let counters = Counters::new(&Arc::default());
-    let queue = Queue::new(dir.path().join("f/g"), false, keeper.clone(), counters.clone());
+    let queue = Queue::new(dir.path().join("f/g"), false, None, keeper.clone(), counters.clone());
     for round in 0..100 {
         push(&queue, &keeper, round * 10..(round + 1) * 10);
         keeper.look_after_all(false);
