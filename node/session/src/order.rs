@@ -172,6 +172,10 @@ impl PublishOrder {
         self.awaits_turn.then_some(self.held_bytes)
     }
 
+    pub fn held_count(&self) -> usize {
+        self.held.len()
+    }
+
     fn under_way(&self) -> usize {
         self.held.len() + self.logged as usize
     }

@@ -33,6 +33,8 @@ pub(crate) trait Load {
 pub(crate) struct Ticket {
     pub requester: Requester,
     pub cost: Cost,
+    /// What the fair queue charges. It exceeds the weight of `cost` if the turn covers further work.
+    pub weight: usize,
     /// Tickets with the same sequence are served in the order of their arrival, whatever their costs and owners.
     pub sequence: Option<Owner>,
 }
@@ -40,14 +42,14 @@ pub(crate) struct Ticket {
 impl Ticket {
     /// Work that other work of its requester may overtake.
     pub fn unordered(requester: impl Into<Requester>, cost: Cost) -> Self {
-        Self { requester: requester.into(), cost, sequence: None }
+        Self { requester: requester.into(), cost, weight: cost.weight(), sequence: None }
     }
 
     /// Work that keeps its order among that of its client ID. Without a client, the order is that of its owner.
     pub fn ordered(requester: impl Into<Requester>, cost: Cost) -> Self {
         let requester = requester.into();
         let sequence = requester.client.clone().map_or_else(|| requester.owner.clone(), Owner::Client);
-        Self { requester, cost, sequence: Some(sequence) }
+        Self { requester, cost, weight: cost.weight(), sequence: Some(sequence) }
     }
 }
 
@@ -199,7 +201,7 @@ impl<T> Window<T> {
 
     fn enter_lane(&mut self, ticket: Ticket, item: T) {
         let waiting = &mut self.lanes[ticket.cost.lane() as usize].waiting;
-        waiting.push(ticket.requester.clone(), ticket.cost.weight() as u64, Box::new((ticket, item)));
+        waiting.push(ticket.requester.clone(), ticket.weight as u64, Box::new((ticket, item)));
     }
 
     fn end_turn(&mut self) {

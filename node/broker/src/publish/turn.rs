@@ -9,7 +9,7 @@ use super::{Order, Plan, Publisher, Request};
 use crate::node::clients::requester_of;
 use crate::pacing::{Cost, Lane, Permit, Ticket};
 
-/// The weight of the light publishes that share a turn. With one per turn, a steady publisher would fall ever further behind
+/// The maximum weight of the light publishes that share a turn. With one per turn, a steady publisher would fall ever further behind
 /// among thousands of owners.
 pub(crate) const TURN_WEIGHT: usize = 128 << 10;
 
@@ -19,8 +19,9 @@ pub(super) enum Turn {
     /// The event loop has just read the publish.
     Fresh,
     Awaited,
-    /// The connection has its turn, and has sent this weight.
+    /// The connection has a turn of this weight, and has sent `spent` of it.
     Granted {
+        weight: usize,
         spent: usize,
     },
     /// The connection has ended, and has a permit for the size of all its publishes.
@@ -31,8 +32,8 @@ impl Turn {
     /// Whether the turn covers another publish, which it then counts.
     #[inline]
     fn spend(&mut self, cost: Cost) -> bool {
-        let Self::Granted { spent } = self else { return false };
-        let is_covered = *spent == 0 || (cost.lane() == Lane::Light && *spent < TURN_WEIGHT);
+        let Self::Granted { weight, spent } = self else { return false };
+        let is_covered = *spent == 0 || (cost.lane() == Lane::Light && *spent < *weight);
         *spent += cost.weight();
         is_covered
     }
@@ -61,12 +62,21 @@ impl Publisher {
             return Some(pacer.charge(cost));
         }
         let permit = pacer.try_permit(cost, None);
-        if permit.is_none() && order.get_or_insert_default().await_turn() {
+        if permit.is_some() {
+            return permit;
+        }
+        let order = order.get_or_insert_default();
+        if order.await_turn() {
+            // The queue is charged for the whole turn, so that a single publish overtakes the turns of busy clients.
+            let weight = match cost.lane() {
+                Lane::Light => (cost.weight() * (1 + order.held_count())).min(TURN_WEIGHT),
+                Lane::Heavy => cost.weight(),
+            };
             let this = self.clone();
             let conn = request.conn.clone();
-            let ticket = Ticket::unordered(requester_of(&conn), cost);
-            pacer.enqueue(ticket, move || this.resume_held(&conn, Turn::Granted { spent: 0 }));
+            let ticket = Ticket { weight, ..Ticket::unordered(requester_of(&conn), cost) };
+            pacer.enqueue(ticket, move || this.resume_held(&conn, Turn::Granted { weight, spent: 0 }));
         }
-        permit
+        None
     }
 }

@@ -516,6 +516,27 @@ async fn commands_that_look_cheap_are_paced_by_their_measured_time() {
 }
 
 #[tokio::test]
+async fn a_single_publish_overtakes_the_turns_of_clients_that_flood_small_ones() {
+    const SENSORS: usize = 20;
+    let mut bench = Bench::without_network(1).await;
+    let mut alarm = bench.client(A, "alarm", 0).await;
+    let mut sensors = Vec::new();
+    for n in 0..SENSORS {
+        sensors.push(bench.client(A, &n.to_string(), 0).await);
+    }
+    bench.set_apply_ms(A, APPLY_MS_MAX);
+    for sensor in &mut sensors {
+        (0..200).for_each(|_| _ = sensor.retain("t", "reading", Q1));
+    }
+    alarm.retain("t", "alarm", Q1);
+    bench.settle().await;
+    assert!(sensors.iter_mut().all(|sensor| sensor.take().len() == 200));
+    let mut log = bench.commands().filter_map(Command::published);
+    let at = log.position(|message| *message.payload() == *b"alarm").expect("published");
+    assert!(at <= PERMITS_MIN + 2 * SENSORS, "{at}");
+}
+
+#[tokio::test]
 async fn large_wills_reach_the_store_a_few_megabytes_at_a_time() {
     let mut bench = Bench::without_network(1).await;
     bench.subscriber(A, "offline", KEPT, "wills", Q1).await.lose();
