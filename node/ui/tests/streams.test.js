@@ -140,7 +140,8 @@ test('a stream and a queue are created, used and removed', async () => {
   await press('Edit…');
   await fill('Max age', '');
   await press('Save');
-  await see('Unlimited');
+  // Another limit was unlimited before.
+  await page.getByText('Unlimited', { exact: true }).nth(1).waitFor();
   const { filters, max_age_ms, max_bytes } = await get('streams/orders');
   assert.deepEqual([filters, max_age_ms, max_bytes], [['orders/#'], null, 1.5 * 2 ** 30]);
 
