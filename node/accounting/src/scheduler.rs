@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_buffers_of_others_do_not_hold_up_a_read() {
-        let (scheduler, account) = (ReadScheduler::new(&Arc::default()), MemoryAccount::new(100 << 20));
+        let scheduler = ReadScheduler::new(&Arc::default());
+        let account = MemoryAccount::new(100 << 20);
         let greedy = Owner::User("greedy".into());
         let mut stalled = account.reservation(Category::Outbound, &greedy);
         stalled.resize(account.usage().budget(Class::Buffer));

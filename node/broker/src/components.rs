@@ -89,7 +89,8 @@ pub struct Broker {
 
 impl Broker {
     pub fn new(services: NodeServices, config: BrokerConfig) -> Arc<Self> {
-        let (store, peers) = (services.messages.clone(), services.peers.clone());
+        let store = services.messages.clone();
+        let peers = services.peers.clone();
         let index = Arc::new(IndexLock::new(SubscriberIndex::new(&services.memory)));
         let node = LocalNode::new(services, &index);
         let observers = Observers::new(config.events);

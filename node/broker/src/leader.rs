@@ -44,7 +44,8 @@ impl LeaderDuties {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {
-                    let (now, is_idle) = (env::now(), self.node.log.idle_ticks().begin_tick());
+                    let now = env::now();
+                    let is_idle = self.node.log.idle_ticks().begin_tick();
                     if now.saturating_duration_since(reported) >= WALL_CLOCK_INTERVAL {
                         reported = now;
                         self.node.report_wall_clock();

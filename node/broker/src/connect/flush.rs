@@ -50,7 +50,8 @@ impl Flushes {
         let client = self.node.state().cluster().can_flush_clients().then_some(client);
         self.node.log.submit(Proposal::of_node(Command::Flush { node, client }), move |result| {
             let Ok(applied) = result else { return resume() };
-            let (index, deadline) = (applied.at.index, env::now() + FLUSH_TIMEOUT);
+            let index = applied.at.index;
+            let deadline = env::now() + FLUSH_TIMEOUT;
             this.waiters.lock().push(Waiter { node, index, deadline, resume });
         });
     }

@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn few_reports_keep_the_number_close_and_end_with_the_crowd() {
         for peak in (1..100).chain([10_000]) {
-            let (mut crowds, mut reports) = (Crowds::default(), 0);
+            let mut crowds = Crowds::default();
+            let mut reports = 0;
             for count in (1..peak).chain((0..=peak).rev()) {
                 crowds.set_local("t", count);
                 reports += std::mem::take(&mut crowds.changed).len();

@@ -209,7 +209,8 @@ impl Presubscriptions {
         let mut add = self.permitted_of(conn, self.group_subscriptions(conn));
         let present: Vec<Subscription> = self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
         // A member of many groups has thousands of both.
-        let (wanted, subscribed) = (filters_of(&add), filters_of(&present));
+        let wanted = filters_of(&add);
+        let subscribed = filters_of(&present);
         let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
         let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
         let remove = self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect());
