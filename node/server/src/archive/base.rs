@@ -15,6 +15,15 @@ use crate::backup::{self, Header};
 
 const BLOATED: &str =
     "too much changed during the upload of a base for the leader's memory; add memory or bandwidth";
+const PART_MIN_BYTES: u64 = 1 << 20;
+
+/// Four parts are in memory at once, beside the old versions that the frozen state keeps. A full node has little room.
+fn part_bytes(memory_limit: u64) -> usize {
+    match memory_limit {
+        0 => OBJECT_BYTES,
+        limit => (limit / 256).clamp(PART_MIN_BYTES, OBJECT_BYTES as u64) as usize,
+    }
+}
 
 /// Uploads the current state, as a base for the log after `head`.
 pub(super) async fn upload(member: &Member, archive: &Archive, head: &Head) -> Result<Base> {
@@ -23,21 +32,22 @@ pub(super) async fn upload(member: &Member, archive: &Archive, head: &Head) -> R
     let mut base = head.new_base(env::random_u64(), index, node.date_ms());
     let header = Header::new(member, &state);
     let mut memory = node.memory.reservation(Category::Log, &Owner::Node);
+    let part_bytes = part_bytes(node.memory.usage().limit);
     let (sender, mut parts) = mpsc::channel(1);
     let encode = env::blocking(move || {
         // This also narrows the pin, so that a slow upload does not hold up garbage collection.
         if Inspection::of(&state, &pin)?.missing.records() > 0 {
             return Err(io::Error::other("the leader lacks stored messages, so a base would be incomplete"));
         }
-        let mut writer = PartWriter { part: Vec::new(), sender };
+        let mut writer = PartWriter { part: Vec::new(), part_bytes, sender };
         backup::write(&header, state, pin.store(), &mut writer)?;
         writer.send()
     });
     let send = async {
         let all = async {
             while let Some(part) = parts.recv().await {
-                // One in flight, one in the channel, and one being filled.
-                memory.resize(3 * part.len() as u64);
+                // One in flight with its sealed copy, one in the channel, and one being filled.
+                memory.resize(4 * part.len() as u64);
                 base.bytes += part.len() as u64;
                 archive.write_part(&base, base.parts, part).await?;
                 base.parts += 1;
@@ -64,6 +74,7 @@ pub(super) async fn upload(member: &Member, archive: &Archive, head: &Head) -> R
 
 struct PartWriter {
     part: Vec<u8>,
+    part_bytes: usize,
     sender: mpsc::Sender<Vec<u8>>,
 }
 
@@ -82,10 +93,13 @@ impl PartWriter {
 
 impl Write for PartWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.part.len() == OBJECT_BYTES {
+        if self.part.len() == self.part_bytes {
             self.send()?;
         }
-        self.part.write(&bytes[..bytes.len().min(OBJECT_BYTES - self.part.len())])
+        let room = self.part_bytes - self.part.len();
+        // Growing by doubling would overshoot the size of a part.
+        self.part.reserve_exact(room);
+        self.part.write(&bytes[..bytes.len().min(room)])
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -124,5 +138,26 @@ impl Read for PartReader {
             self.part = self.parts.blocking_recv().unwrap_or_default();
         }
         (&mut self.part).reader().read(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_in_memory_take_a_small_share_of_the_limit() {
+        let base: Vec<u8> = (0..=250).cycle().take(OBJECT_BYTES + 1).collect();
+        for limit in [256 << 20, 307 << 20, 1 << 30, 64 << 30] {
+            let (sender, mut receiver) = mpsc::channel(16);
+            let mut writer = PartWriter { part: Vec::new(), part_bytes: part_bytes(limit), sender };
+            base.chunks(100_000).for_each(|chunk| writer.write_all(chunk).unwrap());
+            writer.send().unwrap();
+
+            let parts: Vec<Vec<u8>> = std::iter::from_fn(|| receiver.try_recv().ok()).collect();
+            let largest = parts.iter().map(Vec::capacity).max().unwrap();
+            assert!(largest <= OBJECT_BYTES && 4 * largest as u64 <= limit / 64, "{largest} of {limit}");
+            assert!(parts.concat() == base, "the parts differ from the base at a limit of {limit}");
+        }
     }
 }
