@@ -19,6 +19,10 @@ pub const USER: &str = "bystander";
 /// How often a blocked client checks whether it should stop, and how long a refused one waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
+/// A user's clients get equal shares of a saturated log. Among this many, the usual rate is far above the bystander's share,
+/// and its backlog would grow under any fair scheduler. So it publishes like an alarm instead.
+const FLEET_CLIENTS_MIN: usize = 1_000;
+const FLEET_PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 const VISIT_INTERVAL: Duration = Duration::from_millis(500);
 /// A PUBACK or a message that takes longer is missing.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,6 +74,7 @@ pub struct Profile {
     user: &'static str,
     /// Its topic, the name of its stream, and part of its client IDs.
     name: String,
+    publish_interval: Duration,
     filters_per_visit: usize,
     has_flow: bool,
 }
@@ -78,9 +83,11 @@ impl Profile {
     /// Creates the bystander's replicated state, which a full node might refuse later.
     pub fn declare(site: Site<'_>, workload: &Workload) -> io::Result<Self> {
         let shares_user = workload.has("bystander", "greedy");
+        let is_in_fleet = shares_user && workload.competitors() >= FLEET_CLIENTS_MIN;
         let profile = Profile {
             user: if shares_user { greedy::USER } else { USER },
             name: fresh("events"),
+            publish_interval: if is_in_fleet { FLEET_PUBLISH_INTERVAL } else { PUBLISH_INTERVAL },
             filters_per_visit: if shares_user { DEVICE_FILTERS } else { 1 },
             has_flow: workload.has("operation", "flows"),
         };
@@ -246,7 +253,7 @@ impl Publisher {
                 if self.in_flight.len() < IN_FLIGHT_MAX {
                     self.send(client)?;
                 }
-                due += PUBLISH_INTERVAL;
+                due += self.profile.publish_interval;
             }
             match self.await_puback(client, due.saturating_duration_since(Instant::now())) {
                 Ok(()) | Err(Error::Timeout) => {}
