@@ -20,7 +20,7 @@ use crate::envelope::{Envelope, damaged};
 use crate::store::Store;
 use crate::{Base, Error, Head, MemoryStore, Result};
 
-/// The size of a full segment or part, which bounds the memory of uploads and restores.
+/// The size of a full segment, and of the largest part. It bounds the memory of uploads and restores.
 pub const OBJECT_BYTES: usize = 8 << 20;
 /// One request lists a folder, so two find the newest segment.
 pub(crate) const FOLDER_SEGMENTS: u64 = 1_000;
