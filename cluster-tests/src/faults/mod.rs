@@ -1,5 +1,6 @@
 //! Faults of machines and networks for clusters of real processes: links between peer ports that can be cut and slowed
-//! down, network namespaces with real packet loss, full and slow disks, and the memory and disk limits of a container.
+//! down, network namespaces with real packet loss, full and slow disks, wrong clocks, and the memory and disk limits of a
+//! container.
 
 mod caller;
 mod container;
@@ -9,6 +10,7 @@ mod hung_disk;
 mod links;
 mod netns;
 mod slow_disk;
+mod wall_clock;
 
 pub use caller::Callers;
 pub use container::{Container, ContainerLimits};
@@ -19,3 +21,4 @@ pub use links::{LinkState, Links};
 pub use netns::Namespaces;
 pub use slow_disk::SlowDisk;
 pub use test_servers::{HostFeature, is_root};
+pub use wall_clock::WallClock;
