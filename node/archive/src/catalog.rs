@@ -1,11 +1,14 @@
 //! The header of a segment. The newest one describes the whole archive, so one create-only write changes it atomically.
 //!
-//! Times are the cluster's date, in milliseconds since the Unix epoch.
+//! Times are the cluster's date, in milliseconds since the Unix epoch. They can go back when its clock is stepped, so
+//! only numbers order segments.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
+
+use crate::timeline::{SKEW_MAX_MS, Timeline};
 
 /// What fetching a segment costs a restore besides its size.
 const REQUEST_BYTES: u64 = 32 << 10;
@@ -13,6 +16,8 @@ const REQUEST_BYTES: u64 = 32 << 10;
 const REPLAY_BYTES_MIN: u64 = 256 << 20;
 /// Bounds the catalog, which every segment repeats.
 const BASES_PER_RETENTION_MAX: u64 = 64;
+/// A date that is less ahead than this is soon overtaken, and not worth a new base.
+const FUTURE_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
@@ -31,6 +36,8 @@ pub struct Head {
     pub until_ms: u64,
     /// The date minus the replicated clock, which dates the entries.
     pub clock_offset_ms: i64,
+    #[serde(default)]
+    pub timeline: Timeline,
     /// Of all segments so far.
     pub log_bytes: u64,
     /// The last request to delete the history.
@@ -57,6 +64,9 @@ pub struct Base {
     pub listed_in: u64,
     pub last_segment: u64,
     pub from_ms: u64,
+    /// The [`Head::clock_offset_ms`] that `from_ms` is based on, until the base is listed.
+    #[serde(skip)]
+    pub clock_offset_ms: Option<i64>,
     pub until_ms: u64,
     /// The segment after the last one is missing or damaged.
     pub is_cut_short: bool,
@@ -86,8 +96,14 @@ impl Head {
         if self.current_base().is_some()
             && let Some(base) = self.bases.last_mut()
         {
-            (base.last_segment, base.until_ms) = (self.number, self.until_ms.max(base.from_ms));
+            base.last_segment = self.number;
+            base.until_ms = base.until_ms.max(self.until_ms).max(base.from_ms);
         }
+    }
+
+    /// Only a run whose clock was ahead, and never corrected, leaves such a date in the catalog.
+    fn is_in_future(&self, date_ms: u64) -> bool {
+        date_ms > self.until_ms + FUTURE_MS
     }
 
     pub fn is_base_due(&self, retention_ms: u64) -> bool {
@@ -96,6 +112,7 @@ impl Head {
             let replay_bytes =
                 self.log_bytes - base.log_bytes + (self.number - base.first_segment) * REQUEST_BYTES;
             base.reset_ms < self.reset_ms
+                || self.is_in_future(base.until_ms)
                 || age_ms >= retention_ms
                 || (replay_bytes >= base.bytes.max(REPLAY_BYTES_MIN)
                     && age_ms >= retention_ms / BASES_PER_RETENTION_MAX)
@@ -123,7 +140,12 @@ impl Head {
             && base.first_segment <= self.number
             && self.bases.last().is_none_or(|last| last.first_segment < base.first_segment)
         {
-            self.bases.push(Base { listed_in: self.number, ..base.clone() });
+            let mut base = Base { listed_in: self.number, ..base.clone() };
+            let step_ms = base.clock_offset_ms.take().map_or(0, |ms| self.clock_offset_ms.saturating_sub(ms));
+            if step_ms.unsigned_abs() > SKEW_MAX_MS {
+                base.from_ms = base.from_ms.saturating_add_signed(step_ms);
+            }
+            self.bases.push(base);
             self.extend_current_base();
         }
     }
@@ -132,7 +154,10 @@ impl Head {
         let Some(at) = self.bases.iter().position(|base| base.id == damage.base) else { return };
         self.gap = Some((now_ms, damage.what.clone()));
         match (damage.intact, &mut self.bases[at]) {
-            (Some((segment, ms)), base) => {
+            (Some((segment, mut ms)), base) => {
+                if segment >= base.first_segment {
+                    ms = ms.saturating_add_signed(self.timeline.correction_ms(segment));
+                }
                 (base.last_segment, base.until_ms, base.is_cut_short) = (segment, ms.max(base.from_ms), true);
             }
             (None, _) => drop(self.bases.remove(at)),
@@ -142,8 +167,14 @@ impl Head {
     /// Forgets the bases that end before `cutoff_ms` or predate a reset, but never the newest.
     pub fn expire(&mut self, cutoff_ms: u64) {
         let Some((newest, older)) = self.bases.split_last() else { return };
-        let is_expired = |base: &&Base| base.until_ms < cutoff_ms || base.reset_ms < newest.reset_ms;
-        let count = older.iter().take_while(is_expired).count();
+        let is_expired = |(at, base): &(usize, &Base)| {
+            // A base with a future date ends where the next plausible one begins.
+            let successors = self.bases[at + 1..].iter().map(|next| next.from_ms);
+            let until_ms =
+                std::iter::once(base.until_ms).chain(successors).find(|ms| !self.is_in_future(*ms));
+            until_ms.is_some_and(|ms| ms < cutoff_ms) || base.reset_ms < newest.reset_ms
+        };
+        let count = older.iter().enumerate().take_while(is_expired).count();
         self.bases.drain(..count);
         self.gap.take_if(|(found_ms, _)| *found_ms < cutoff_ms.max(self.bases[0].reset_ms));
     }
@@ -151,7 +182,12 @@ impl Head {
     /// What can be restored, oldest first.
     pub fn periods(&self) -> Vec<RangeInclusive<u64>> {
         let runs = self.bases.chunk_by(|a, b| a.chain == b.chain && a.until_ms >= b.from_ms);
-        runs.map(|run| run[0].from_ms..=run[run.len() - 1].until_ms).collect()
+        let period = |run: &[Base]| {
+            let until_ms = run[run.len() - 1].until_ms;
+            let from_ms = run.iter().map(|base| base.from_ms).find(|ms| *ms <= until_ms);
+            from_ms.unwrap_or(until_ms)..=until_ms
+        };
+        runs.map(period).collect()
     }
 
     /// The approximate size of the archive.

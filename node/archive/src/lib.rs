@@ -5,6 +5,7 @@
 //! remote    S3 and directories;  http: the client for S3
 //! envelope  the checksum and encryption of each object
 //! catalog   the header of a segment, which describes the whole archive
+//! timeline  maps dates to segments across steps of the cluster's clock
 //! layout    `Archive`: segments and bases as named objects
 //! upkeep    verification and retention
 //! ```
@@ -20,10 +21,12 @@ mod remote;
 mod store;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod upkeep;
 
 pub use catalog::{Base, Damage, Head};
 pub use layout::{Archive, OBJECT_BYTES, Segment, Tip};
 pub use memory::MemoryStore;
 pub use store::{Error, Result};
+pub use timeline::{ClockDoubt, ClockReading, RestorePoint, Timeline};
 pub use upkeep::Verifier;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archive, Base, Damage, Error, Head, Result, Tip, Verifier};
+use archive::{Archive, Base, ClockReading, Damage, Error, Head, Result, Tip, Verifier};
 use config::ArchiveConfig;
 use parking_lot::Mutex;
 use state::{ArchiveCommand, ArchiveReport, ArchiveState};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
-use util::env;
+use util::env::{self, Instant};
 
 use super::shipper::Shipper;
 use super::{RETIRED, base};
@@ -20,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A report is repeated this often, so that its absence shows.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a new leader's date is not trusted to expire history. A machine can boot with any date, and correct it later.
+const CLOCK_PROBATION: Duration = Duration::from_secs(3_600);
 
 /// Runs on every member, and never returns.
 pub async fn run(member: Arc<Member>, archive: Archive, config: ArchiveConfig) {
@@ -38,6 +40,12 @@ pub async fn run(member: Arc<Member>, archive: Archive, config: ArchiveConfig) {
 
 fn state_of(member: &Member) -> ArchiveState {
     member.broker.state().cluster().archive().clone()
+}
+
+pub(super) fn read_clocks(member: &Member) -> ClockReading {
+    let date_ms = member.broker.node.date_ms();
+    let offset_ms = date_ms.wrapping_sub(member.broker.clock().now_ms()).cast_signed();
+    ClockReading { run: (member.id(), member.broker.node.epoch()), date_ms, offset_ms }
 }
 
 pub(super) fn owner_of(member: &Member) -> String {
@@ -116,6 +124,9 @@ pub(super) struct Archiver<'a> {
     report: watch::Sender<ArchiveReport>,
     /// By [`Task`].
     errors: Mutex<[Option<String>; 3]>,
+    began: Instant,
+    /// The date of the previous leader's last report; 0: there is none.
+    inherited_date_ms: u64,
 }
 
 impl<'a> Archiver<'a> {
@@ -134,6 +145,8 @@ impl<'a> Archiver<'a> {
             amendments: Mutex::default(),
             report: watch::Sender::new(state_of(member).last_report),
             errors: Mutex::default(),
+            began: env::now(),
+            inherited_date_ms: state_of(member).last_report.reported_ms,
         };
         // Before the first round, which can finish in its first poll.
         let reports = this.report.subscribe();
@@ -148,9 +161,15 @@ impl<'a> Archiver<'a> {
         self.member.broker.node.date_ms()
     }
 
-    /// The oldest moment that has to stay restorable.
-    pub fn cutoff_ms(&self) -> u64 {
-        self.date_ms().saturating_sub(self.config.retention_s * 1_000)
+    /// The oldest moment that has to stay restorable, on the timeline of `head`, which may not have seen a clock step yet.
+    pub fn cutoff_ms(&self, head: &Head) -> u64 {
+        let retention = Duration::from_secs(self.config.retention_s);
+        let mut now_ms = self.member.broker.clock().now_ms().saturating_add_signed(head.clock_offset_ms);
+        let tenure = env::now() - self.began;
+        if self.inherited_date_ms > 0 && tenure < CLOCK_PROBATION.min(retention) {
+            now_ms = now_ms.min(self.inherited_date_ms + tenure.as_millis() as u64);
+        }
+        now_ms.min(self.date_ms()).saturating_sub(retention.as_millis() as u64)
     }
 
     pub fn report(&self, change: impl FnOnce(&mut ArchiveReport)) {
@@ -220,7 +239,7 @@ impl<'a> Archiver<'a> {
             return Ok(());
         }
         // Without waiting for a segment to record it: a full bucket takes none until something is deleted.
-        head.expire(self.cutoff_ms());
+        head.expire(self.cutoff_ms(&head));
         let pruned = self.archive.prune(&head).await;
         let damage = verifier.pass(&head, now_ms).await?;
         for Damage { what, .. } in &damage {

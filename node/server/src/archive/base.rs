@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tracing::info;
 use util::env;
 
+use super::archiver::read_clocks;
 use crate::Member;
 use crate::backup::{self, Header};
 
@@ -29,7 +30,9 @@ fn part_bytes(memory_limit: u64) -> usize {
 pub(super) async fn upload(member: &Member, archive: &Archive, head: &Head) -> Result<Base> {
     let node = &member.broker.node;
     let (index, state, pin) = member.broker.backlogs.freeze_at_entry().await.map_err(io::Error::other)?;
-    let mut base = head.new_base(env::random_u64(), index, node.date_ms());
+    let clocks = read_clocks(member);
+    let mut base = head.new_base(env::random_u64(), index, clocks.date_ms);
+    base.clock_offset_ms = node.is_clock_known().then_some(clocks.offset_ms);
     let header = Header::new(member, &state);
     let mut memory = node.memory.reservation(Category::Log, &Owner::Node);
     let part_bytes = part_bytes(node.memory.usage().limit);

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use archive::{Archive, Base, Error, Head, Result, Segment};
+use archive::{Archive, Base, ClockDoubt, Error, Head, RestorePoint, Result, Segment, Timeline};
 use backlog::MessageStore;
 use futures::StreamExt as _;
 use tracing::{info, warn};
@@ -29,6 +29,8 @@ pub(super) struct Follower {
     pub until_ms: u64,
     /// It has the whole log of a cluster that has handed over, and nobody else has continued that.
     pub is_final: bool,
+    /// Why the date that it was last asked for may be unreliable.
+    pub clock_warning: Option<String>,
 }
 
 impl Follower {
@@ -42,6 +44,7 @@ impl Follower {
             newest_base: 0,
             until_ms: 0,
             is_final: false,
+            clock_warning: None,
         }
     }
 
@@ -58,26 +61,35 @@ impl Follower {
     /// Applies the next segment without a listing. Returns false if there is none, or if it was deleted.
     pub async fn poll(&mut self) -> Result<bool> {
         let Some(segment) = self.archive.try_segment(self.next_segment).await? else { return Ok(false) };
-        self.apply(segment, u64::MAX).await
+        let timeline = segment.head.timeline.clone();
+        self.apply(segment, &timeline, &RestorePoint::END).await
     }
 
     /// Replays up to a date, or to the end of the archive. After a gap, the replay has what precedes it.
     pub async fn catch_up(&mut self, until_ms: Option<u64>) -> Result<()> {
-        let (tip, limit_ms) = (self.archive.tip().await?, until_ms.unwrap_or(u64::MAX));
-        let bases: Vec<&Base> = tip.head.bases.iter().filter(|base| base.from_ms <= limit_ms).collect();
+        let mut tip = self.archive.tip().await?;
+        let point = match until_ms {
+            None => RestorePoint::END,
+            Some(date_ms) => {
+                tip.head.revert_step_into_future(env::wall_ms());
+                tip.head.locate(date_ms).ok_or_else(|| out_of_range(&tip.head, date_ms))?
+            }
+        };
+        self.clock_warning = point.doubt.map(clock_warning);
+        let bases: Vec<&Base> = tip.head.bases.iter().filter(|base| point.follows(base)).collect();
         // An archive that was emptied starts over at the first number.
         if until_ms.is_some() || self.replay.is_none() || tip.number + 1 < self.next_segment {
-            if bases.is_empty() || until_ms > Some(tip.head.until_ms) {
-                return Err(out_of_range(&tip.head, limit_ms));
+            if bases.is_empty() {
+                return Err(out_of_range(&tip.head, point.date_ms));
             }
             self.load(&bases).await?;
         }
-        let mut replayed = self.replay_to(tip.number, limit_ms).await;
+        let mut replayed = self.replay_to(tip.number, &tip.head.timeline, &point).await;
         if matches!(replayed, Err(Error::Gap(_)))
             && bases.last().is_some_and(|it| it.first_segment > self.newest_base.max(self.next_segment))
         {
             self.load(&bases).await?;
-            replayed = self.replay_to(tip.number, limit_ms).await;
+            replayed = self.replay_to(tip.number, &tip.head.timeline, &point).await;
         }
         replayed.map_err(|error| match error {
             Error::Gap(what) => {
@@ -115,7 +127,13 @@ impl Follower {
         result
     }
 
-    async fn replay_to(&mut self, last_segment: u64, limit_ms: u64) -> Result<()> {
+    async fn replay_to(
+        &mut self,
+        last_segment: u64,
+        timeline: &Timeline,
+        point: &RestorePoint,
+    ) -> Result<()> {
+        let last_segment = last_segment.min(point.segments.end - 1);
         let archive = self.archive.clone();
         // Spawned, so that they neither pause nor time out while a segment is applied.
         let fetch = move |number| {
@@ -124,19 +142,25 @@ impl Follower {
         };
         let mut segments =
             futures::stream::iter(self.next_segment..=last_segment).map(fetch).buffered(FETCHES);
-        while self.until_ms < limit_ms
+        while (self.next_segment <= point.segments.start || self.until_ms < point.date_ms)
             && let Some(segment) = segments.next().await
         {
-            if !self.apply(segment.map_err(io::Error::other)??, limit_ms).await? {
-                self.until_ms = limit_ms;
+            if !self.apply(segment.map_err(io::Error::other)??, timeline, point).await? {
+                self.until_ms = point.date_ms;
+                break;
             }
         }
-        self.until_ms = self.until_ms.min(limit_ms);
+        self.until_ms = self.until_ms.min(point.date_ms);
         Ok(())
     }
 
-    /// Returns false if it has stopped at the limit.
-    async fn apply(&mut self, Segment { head, entries }: Segment, limit_ms: u64) -> Result<bool> {
+    /// Returns false if it has stopped at `point`.
+    async fn apply(
+        &mut self,
+        Segment { head, entries }: Segment,
+        timeline: &Timeline,
+        point: &RestorePoint,
+    ) -> Result<bool> {
         if head.chain != self.chain {
             return Err(Error::Gap(format!(
                 "the log continues at {}, from a new base",
@@ -144,8 +168,12 @@ impl Follower {
             )));
         }
         let Some(mut replay) = self.replay.take() else { return Ok(false) };
-        let is_within = head.until_ms > self.until_ms && head.until_ms <= limit_ms;
-        let clock_ms = limit_ms.saturating_sub_signed(head.clock_offset_ms).saturating_sub(TICK_MS);
+        let correction_ms = timeline.correction_ms(head.number);
+        let until_ms = head.until_ms.saturating_add_signed(correction_ms);
+        let is_within =
+            head.number < point.segments.start || (until_ms > self.until_ms && until_ms <= point.date_ms);
+        let offset_ms = head.clock_offset_ms.saturating_add(correction_ms);
+        let clock_ms = point.date_ms.saturating_sub_signed(offset_ms).saturating_sub(TICK_MS);
         let (replay, applied) = env::blocking(move || {
             let each = |entry| replay.apply(entry, if is_within { u64::MAX } else { clock_ms });
             let applied =
@@ -157,9 +185,25 @@ impl Follower {
         self.replay = replay;
         if matches!(applied, Ok(true)) {
             (self.next_segment, self.is_final) = (head.number + 1, head.is_final);
-            self.until_ms = self.until_ms.max(head.until_ms);
+            let may_go_back = timeline.is_discontinuous_at(head.number);
+            self.until_ms = if may_go_back { until_ms } else { self.until_ms.max(until_ms) };
         }
         applied
+    }
+}
+
+fn clock_warning(doubt: ClockDoubt) -> String {
+    match doubt {
+        ClockDoubt::Corrected { recorded_ms } => format!(
+            "the cluster's clock showed {} at this moment and was stepped later; the restore assumes that the step \
+             corrected it, so check that the data is what you expect",
+            shown_date(recorded_ms)
+        ),
+        ClockDoubt::Ambiguous => {
+            "the cluster's clock was wrong across a restart or a leader change, so this may be an \
+             earlier or later moment than requested; check that the data is what you expect"
+                .to_owned()
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use accounting::{Category, Owner};
-use archive::{Error, Head, OBJECT_BYTES, Result, Tip};
+use archive::{ClockReading, Error, Head, OBJECT_BYTES, Result, Tip};
 use bytes::Bytes;
 use cluster::raft::CommittedEntry;
 use crc32c::crc32c;
@@ -13,7 +13,7 @@ use tracing::warn;
 use util::env::{self, Instant};
 
 use super::RETIRED;
-use super::archiver::{Archiver, owner_of};
+use super::archiver::{Archiver, owner_of, read_clocks};
 
 /// How long housekeeping alone waits. An idle cluster would otherwise upload 86,400 objects a day.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -60,14 +60,16 @@ impl<'a> Shipper<'a> {
             return self.begin_chain(Head { number, ..head }, cause).await;
         }
         // In this order, so that the entries up to the target cover the other three.
-        let (amended, state, now_ms) =
-            (amendments.lock().clone(), self.archiver.state(), self.archiver.date_ms());
+        let (amended, state, clocks) = (amendments.lock().clone(), self.archiver.state(), self.clocks(&head));
+        let now_ms = clocks.date_ms;
+        self.idle_ms = self.idle_ms.min(now_ms);
         // Without a lease, another leader may have committed more by now.
         let is_current = state.is_retired || member.broker.node.may_acknowledge();
         // The state shows a request before its entry counts as applied.
         let target = member.raft.applied_index().max(state.requested_at);
         let mut may_wait = amended.base.is_none()
             && amended.damage.is_empty()
+            && !head.is_clock_stepped(&clocks)
             && (state.is_retired, state.reset_ms.max(head.reset_ms)) == (head.is_final, head.reset_ms)
             && (head.is_final || !is_current || env::now() < self.next_idle_upload)
             // An erasure pass waits for the archive before it purges the log.
@@ -87,6 +89,7 @@ impl<'a> Shipper<'a> {
             }
             self.archiver.report(|report| _ = report.behind_since_ms.get_or_insert(self.idle_ms));
             (head.number, head.last_entry) = (head.number + 1, Some(last));
+            head.observe(&clocks);
             if is_complete {
                 head.until_ms = if is_current { now_ms } else { head.until_ms };
                 head.is_final = state.is_retired;
@@ -107,6 +110,14 @@ impl<'a> Shipper<'a> {
                 return Ok(());
             }
         }
+    }
+
+    /// The replicated clock may be behind after a restart, so until it is known, entries keep the offset of `previous`.
+    fn clocks(&self, previous: &Head) -> ClockReading {
+        let member = self.archiver.member;
+        let is_known = member.broker.node.is_clock_known();
+        let reading = read_clocks(member);
+        if is_known { reading } else { ClockReading { offset_ms: previous.clock_offset_ms, ..reading } }
     }
 
     async fn find_tip(&mut self) -> Result<Tip> {
@@ -172,16 +183,19 @@ impl<'a> Shipper<'a> {
 
     /// Nothing in the new chain is restorable until it has a base.
     async fn begin_chain(&mut self, before: Head, cause: Option<String>) -> Result<()> {
-        let (now_ms, index) = (self.archiver.date_ms(), self.archiver.member.raft.applied_index());
+        let (clocks, index) = (self.clocks(&before), self.archiver.member.raft.applied_index());
         let Some(entry) = self.read(index..=index).await?.pop() else { return Ok(()) };
         let mut head = Head {
             number: before.number + 1,
             chain: before.number + 1,
             last_entry: Some((index, crc32c(&entry))),
-            until_ms: now_ms,
-            gap: cause.clone().map(|cause| (now_ms, cause)).or(before.gap),
             ..before
         };
+        head.observe(&clocks);
+        head.until_ms = clocks.date_ms;
+        if let Some(cause) = &cause {
+            head.gap = Some((clocks.date_ms, cause.clone()));
+        }
         if self.append(&mut head, Vec::new()).await? {
             cause.inspect(|cause| warn!("the archive has a gap, and needs a new base: {cause}"));
             self.tip = Some(Tip { number: head.number, head });
@@ -195,11 +209,8 @@ impl<'a> Shipper<'a> {
         let mut memory = broker.node.memory.reservation(Category::Log, &Owner::Node);
         memory.resize(bytes);
         head.log_bytes += bytes;
-        if broker.node.is_clock_known() {
-            head.clock_offset_ms =
-                self.archiver.date_ms().wrapping_sub(broker.clock().now_ms()).cast_signed();
-        }
-        head.expire(self.archiver.cutoff_ms());
+        let cutoff_ms = self.archiver.cutoff_ms(head);
+        head.expire(cutoff_ms);
         if !self.archiver.archive.append(head, entries).await? {
             // It may be a promotion, and whatever this cluster acknowledges until it retires is lost to its successor.
             self.tip = Some(self.find_tip().await?);

@@ -52,7 +52,7 @@ pub struct Restored {
     pub until_ms: u64,
     /// It has the whole log of a cluster that has handed over.
     pub is_lossless: bool,
-    /// What `force` has overridden.
+    /// What `force` has overridden, and doubts about the restored moment.
     pub warnings: Vec<String>,
 }
 
@@ -139,6 +139,7 @@ impl Restore {
             }
         }
 
+        warnings.extend(follower.clock_warning.take());
         warnings.dedup();
         let restored = Restored { until_ms: follower.until_ms, is_lossless, warnings };
         info!(warnings = ?restored.warnings, "restored the archive up to {}", shown_date(restored.until_ms));
