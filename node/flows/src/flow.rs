@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use mqtt::tenant;
 use parking_lot::Mutex;
+use state::Settings;
 
 use super::arrival::CLIENT_PREFIX;
 use super::counters::Counters;
@@ -12,8 +14,30 @@ use super::queue::Queue;
 use super::sparkplug::Rebirths;
 use super::{Amount, FlowStatus, Guarantee};
 
+/// Distinguishes a flow from earlier and later flows of the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FlowIdentity {
+    /// See [`state::Flow::id`].
+    pub id: u64,
+    /// The [identity](Settings::tenant_retired_ms) of its tenant, if the flow has no ID.
+    pub tenant_retired_ms: u64,
+}
+
+impl FlowIdentity {
+    /// `None`: no flow has this name.
+    pub fn current(settings: &Settings, name: &str) -> Option<Self> {
+        let id = settings.flow(name)?.id;
+        let tenant_retired_ms = match tenant::split_name(name) {
+            Some((tenant, _)) if id == 0 => settings.tenant_retired_ms(tenant),
+            _ => 0,
+        };
+        Some(Self { id, tenant_retired_ms })
+    }
+}
+
 pub(crate) struct Flow {
     pub name: Arc<str>,
+    pub identity: FlowIdentity,
     /// The client id that it publishes under.
     pub client_id: Arc<str>,
     /// The name of its queue in the cluster.
@@ -26,10 +50,16 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
-    pub fn new(name: Arc<str>, counters: Arc<Counters>, queue: Arc<Queue>) -> Arc<Self> {
+    pub fn new(
+        name: Arc<str>,
+        identity: FlowIdentity,
+        counters: Arc<Counters>,
+        queue: Arc<Queue>,
+    ) -> Arc<Self> {
         let (client_id, cluster_queue) = (format!("{CLIENT_PREFIX}{name}").into(), state::flow_queue(&name));
         Arc::new(Self {
             name,
+            identity,
             client_id,
             cluster_queue,
             counters,

@@ -38,6 +38,7 @@ mod worker_queue;
 pub use arrival::{Arrival, CLIENT_PREFIX, Id, Waiting};
 pub use backlog_report::Backlog;
 pub use definition::{BadFlow, Checked, Definition, Destination, FullQueuePolicy, Guarantee, check_name};
+pub use flow::FlowIdentity;
 pub use inflow::Claim;
 pub use manager::{Flows, Parts};
 pub use memory::MemoryBounds;

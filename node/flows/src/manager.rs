@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use util::env;
 
 use super::counters::Counters;
-use super::flow::{Flow, Taker};
+use super::flow::{Flow, FlowIdentity, Taker};
 use super::folders::{self, Folders, folder_of};
 use super::inflow::{Inflow, Inlet};
 use super::intake::Intake;
@@ -89,12 +89,18 @@ pub struct Flows {
 #[derive(Default)]
 struct Wanted {
     /// Each with the number of the call that named it last.
-    texts: HashMap<Arc<str>, (Box<str>, u64)>,
+    definitions: HashMap<Arc<str>, (StoredFlow, u64)>,
     calls: u64,
     /// Not carried out yet. `None`: the flow goes.
-    changes: HashMap<Arc<str>, Option<Box<str>>>,
+    changes: HashMap<Arc<str>, Option<StoredFlow>>,
     /// Not carried out yet.
     schemas: Option<Arc<state::Schemas>>,
+}
+
+#[derive(Clone)]
+struct StoredFlow {
+    identity: FlowIdentity,
+    text: Box<str>,
 }
 
 struct Running {
@@ -200,24 +206,25 @@ impl Flows {
         }
     }
 
-    /// Sets all flows: their names, and their definitions as JSON. Returns at once. The first call removes what waits for
-    /// flows that are not there any more, so this node must have applied all that it had committed before.
-    pub fn set<'a>(&self, all: impl IntoIterator<Item = (&'a str, &'a str)>) {
+    /// Sets all flows: their names, identities and definitions as JSON. Returns at once. The first call removes what waits
+    /// for flows that are not there any more, so this node must have applied all that it had committed before.
+    pub fn set<'a>(&self, all: impl IntoIterator<Item = (&'a str, FlowIdentity, &'a str)>) {
         let mut wanted = self.wanted.lock();
-        let Wanted { texts, calls, changes, .. } = &mut *wanted;
+        let Wanted { definitions, calls, changes, .. } = &mut *wanted;
         *calls += 1;
-        for (name, text) in all {
-            if let Some((old, call)) = texts.get_mut(name) {
+        for (name, identity, text) in all {
+            if let Some((old, call)) = definitions.get_mut(name) {
                 *call = *calls;
-                if **old == *text {
+                if old.identity == identity && *old.text == *text {
                     continue;
                 }
             }
             let name: Arc<str> = name.into();
-            texts.insert(name.clone(), (text.into(), *calls));
-            changes.insert(name, Some(text.into()));
+            let stored = StoredFlow { identity, text: text.into() };
+            definitions.insert(name.clone(), (stored.clone(), *calls));
+            changes.insert(name, Some(stored));
         }
-        texts.retain(|name, (_, call)| {
+        definitions.retain(|name, (_, call)| {
             let stays = *call == *calls;
             if !stays {
                 changes.insert(name.clone(), None);
@@ -322,43 +329,42 @@ impl Flows {
 
     async fn carry_out(
         self: &Arc<Self>,
-        changes: HashMap<Arc<str>, Option<Box<str>>>,
+        changes: HashMap<Arc<str>, Option<StoredFlow>>,
         Folders { left, leaving }: &mut Folders,
     ) {
         let flows = self.clone();
         let plans: Vec<_> = env::blocking(move || {
-            let plan = |name: &str, text: &str| Arc::new(Plan::read(name, text, &flows.around));
+            let plan = |name: &str, stored: StoredFlow| {
+                (stored.identity, Arc::new(Plan::read(name, &stored.text, &flows.around)))
+            };
             let changes = changes.into_iter();
-            changes.map(|(name, text)| (text.map(|text| plan(&name, &text)), name)).collect()
+            changes.map(|(name, stored)| (stored.map(|stored| plan(&name, stored)), name)).collect()
         })
         .await;
         leaving.retain(|_, queue| !queue.is_gone());
         let (mut takers, mut unread) = (Vec::new(), Vec::new());
         for (plan, name) in plans {
-            let Some(plan) = plan else {
-                takers.push((name.clone(), None));
-                if let Some(queue) = self.remove(&name) {
-                    leaving.insert(name, queue);
-                }
+            // A snapshot, or two changes in quick succession, can replace a flow with its namesake in one step.
+            let wanted = plan.as_ref().map(|(identity, _)| *identity);
+            let mut flow = self.running.read().get(&name).map(|running| running.flow.clone());
+            if let Some(old) = flow.take_if(|flow| Some(flow.identity) != wanted) {
+                self.remove(&name);
+                leaving.insert(folder_of(&name, old.identity), old.queue.clone());
+            }
+            let Some((identity, plan)) = plan else {
+                takers.push((name, None));
                 continue;
             };
-            let flow = self.running.read().get(&name).map(|running| running.flow.clone());
             let flow = match flow {
                 Some(flow) => flow,
                 None => {
-                    if let Some(old) = leaving.remove(&name) {
+                    let folder = folder_of(&name, identity);
+                    // Flows without an ID reuse the folder.
+                    if let Some(old) = leaving.remove(&folder) {
                         old.gone().await;
                     }
-                    let tenant = plan.tenant.as_ref();
-                    let folder = match tenant
-                        .map_or(0, |tenant| self.services.publish.tenant_retired_ms(tenant.name()))
-                    {
-                        0 => folder_of(&name),
-                        // A node that was down must not take the previous tenant's buffer for this one's.
-                        identity => format!("{}~{identity}", folder_of(&name)),
-                    };
                     let has_files = left.remove(&folder);
-                    let flow = self.begin(name.clone(), &folder, has_files, &plan);
+                    let flow = self.begin(name.clone(), identity, &folder, has_files, &plan);
                     if has_files {
                         unread.push(flow.queue.clone());
                     }
@@ -370,7 +376,7 @@ impl Flows {
                 tracing::warn!(flow = %name, "{trouble}");
             }
             takers.push((name.clone(), Taker::new(&flow, &plan)));
-            self.change(&name, &plan);
+            self.change(&name, identity.id, &plan);
         }
         self.interests.set(takers);
         if !unread.is_empty() {
@@ -383,12 +389,19 @@ impl Flows {
     }
 
     /// Starts a new flow.
-    fn begin(&self, name: Arc<str>, folder: &str, has_files: bool, plan: &Arc<Plan>) -> Arc<Flow> {
+    fn begin(
+        &self,
+        name: Arc<str>,
+        identity: FlowIdentity,
+        folder: &str,
+        has_files: bool,
+        plan: &Arc<Plan>,
+    ) -> Arc<Flow> {
         let counters = Counters::new(&self.drops);
         let tenant = plan.tenant.as_ref().map(mqtt::Tenant::name);
         let queue =
             Queue::new(self.folder.join(folder), has_files, tenant, self.keeper.clone(), counters.clone());
-        let flow = Flow::new(name.clone(), counters, queue.clone());
+        let flow = Flow::new(name.clone(), identity, counters, queue.clone());
         let (plan, plans) = watch::channel(plan.clone());
         let worker = self.spawn_worker(&flow, Box::new(Reader::new(queue)), true, plans);
         self.running
@@ -415,15 +428,15 @@ impl Flows {
                 running.plan.subscribe(),
                 self.services.cluster.clone(),
             ));
-            let backlog = self.services.cluster.open(&running.flow.name);
+            let backlog = self.services.cluster.open(&running.flow.name, running.flow.identity.id);
             running.cluster_worker =
                 Some(self.spawn_worker(&running.flow, backlog, false, running.plan.subscribe()));
         }
     }
 
     /// Gives the workers of a flow its plan. Those of unchanged ones notice nothing.
-    fn change(&self, name: &Arc<str>, plan: &Arc<Plan>) {
-        if let Some(routing) = plan.routing() {
+    fn change(&self, name: &Arc<str>, id: u64, plan: &Arc<Plan>) {
+        if let Some(routing) = plan.routing(id) {
             self.services.cluster.route(name, routing);
         }
         let mut all = self.running.write();
@@ -438,7 +451,7 @@ impl Flows {
         }
         match (&plan.inlet, &mut running.consumer) {
             (Some(inlet), consumer) if consumer.as_ref().is_none_or(|old| old.inlet != *inlet) => {
-                let (flow, claim) = (running.flow.clone(), self.services.cluster.claim(name));
+                let (flow, claim) = (running.flow.clone(), self.services.cluster.claim(name, id));
                 let inflow = Box::new(
                     Inflow::new(flow, inlet.clone(), plan.context.clone(), claim)
                         .with_clock(self.services.publish.clone())
@@ -456,14 +469,13 @@ impl Flows {
     }
 
     /// Ends a flow, and forgets its messages.
-    fn remove(&self, name: &str) -> Option<Arc<Queue>> {
-        let running = self.running.write().remove(name)?;
+    fn remove(&self, name: &str) {
+        let Some(running) = self.running.write().remove(name) else { return };
         self.services.cluster.close(name);
         let discarded = running.flow.queue.amount().messages;
         if discarded > 0 {
             tracing::warn!(flow = %name, discarded, "a flow was removed with messages waiting on this node");
         }
         running.flow.queue.remove();
-        Some(running.flow.queue.clone())
     }
 }

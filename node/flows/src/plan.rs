@@ -204,7 +204,7 @@ impl Plan {
     }
 
     /// `None`: this node does not know which messages the flow takes, so the cluster goes on as before.
-    pub fn routing(&self) -> Option<Routing> {
+    pub fn routing(&self, flow_id: u64) -> Option<Routing> {
         let statement = self.statement().filter(|_| self.guarantee.is_some() || self.inlet.is_some())?;
         let filters = if self.guarantee == Some(Guarantee::Cluster) {
             filters(statement, self.tenant.as_ref())
@@ -214,7 +214,12 @@ impl Plan {
         let of_source =
             self.inlet.as_ref().and_then(|inlet| inlet.open(&self.context).ok()?.sole_connection());
         let policy = self.checked().map(|checked| checked.queue_policy).unwrap_or_default();
-        Some(Routing { filters, policy, affinity: of_source.or_else(|| self.checked()?.sole_connection()) })
+        Some(Routing {
+            flow_id,
+            filters,
+            policy,
+            affinity: of_source.or_else(|| self.checked()?.sole_connection()),
+        })
     }
 }
 

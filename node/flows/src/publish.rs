@@ -12,7 +12,7 @@ use mqtt::{Message, QoS, tenant};
 use serde_json::json;
 use util::env;
 
-use super::flow::Flow;
+use super::flow::{Flow, FlowIdentity};
 use super::worker::{Deferred, Failure};
 use super::{Arrival, Id, Republish, split_name};
 
@@ -53,6 +53,27 @@ pub trait Publish: Send + Sync {
     fn tenant_retired_ms(&self, _tenant: &str) -> u64 {
         0
     }
+
+    /// Whether this flow is still defined, and not a namesake of it.
+    fn has_flow(&self, _flow: &str, _identity: FlowIdentity) -> bool {
+        true
+    }
+}
+
+impl Flow {
+    /// Publishes a message unless this flow was removed. A node that rejoins learns of the removal while the flow's workers
+    /// are retrying, and their topics may belong to a new tenant by then.
+    pub fn publish(
+        &self,
+        cluster: &dyn Publish,
+        message: Arc<Message>,
+    ) -> BoxFuture<'static, Result<(), NotPublished>> {
+        if cluster.has_flow(&self.name, self.identity) {
+            return cluster.publish(message);
+        }
+        // `Never` would make dead letters of the rows.
+        std::future::ready(Err(NotPublished::Later("the flow was removed".to_owned()))).boxed()
+    }
 }
 
 /// A message of a flow about one of its messages.
@@ -70,7 +91,7 @@ impl Republish {
     pub(crate) async fn deliver(
         &self,
         publish: &dyn Publish,
-        client_id: &str,
+        flow: &Flow,
         items: &[Item],
         blocked: &BTreeSet<Arc<str>>,
     ) -> (Report, Vec<Deferred>) {
@@ -87,7 +108,7 @@ impl Republish {
             let is_retired = |tenant: &str| {
                 !self.is_foreign && self.tenant.is_none() && item.at_ms < publish.tenant_retired_ms(tenant)
             };
-            let mut message = self.message(client_id, item);
+            let mut message = self.message(&flow.client_id, item);
             if let (Ok(message), Some(expires)) = (&mut message, item.expires) {
                 let left_ms = expires.saturating_duration_since(env::now()).as_millis() as u64;
                 Arc::make_mut(message).expires_at_ms = publish.clock_ms() + left_ms;
@@ -101,7 +122,7 @@ impl Republish {
                     Some(tenant) if blocked.contains(&tenant) => {
                         deferred.push(Deferred { row, tenant, why: None })
                     }
-                    lane => sent.push(publish.publish(message).map(move |result| (row, lane, result))),
+                    lane => sent.push(flow.publish(publish, message).map(move |result| (row, lane, result))),
                 },
             }
         }

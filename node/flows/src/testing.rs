@@ -260,7 +260,7 @@ impl Cluster for ScriptedCluster {
         self.calls.lock().push(format!("route {flow} [{}]", routing.filters.join(" ")));
     }
 
-    fn open(&self, flow: &str) -> Box<dyn WorkerQueue> {
+    fn open(&self, flow: &str, _: u64) -> Box<dyn WorkerQueue> {
         self.calls.lock().push(format!("open {flow}"));
         Box::new(Never)
     }
@@ -273,7 +273,7 @@ impl Cluster for ScriptedCluster {
         self.dropped.swap(0, Ordering::Relaxed)
     }
 
-    fn claim(&self, _: &str) -> Box<dyn Claim> {
+    fn claim(&self, _: &str, _: u64) -> Box<dyn Claim> {
         Box::new(Never)
     }
 
@@ -285,7 +285,12 @@ impl Cluster for ScriptedCluster {
         true
     }
 
-    fn enqueue(&self, _: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>> {
+    fn enqueue(
+        &self,
+        _: &str,
+        _: u64,
+        messages: Vec<Arc<Message>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
         self.enqueued.lock().extend(messages);
         Box::pin(ready(Ok(())))
     }
@@ -305,6 +310,7 @@ impl Cluster for ScriptedCluster {
     fn bury(
         &self,
         _: &str,
+        _: u64,
         letters: Vec<FlowLetter>,
         _: Option<crate::Contention>,
     ) -> BoxFuture<'static, Result<u64, String>> {

@@ -48,6 +48,8 @@ pub struct Amount {
 /// What a flow wants of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
+    /// See [`state::Flow::id`].
+    pub flow_id: u64,
     /// Publishes that match these go to its queue. Empty unless its guarantee is `cluster`.
     pub filters: Vec<Box<str>>,
     /// Flows with the same text here are read by the same node.
@@ -63,12 +65,15 @@ pub struct QueuePolicy {
 }
 
 /// The queues of flows in the cluster. Errors are temporary, and say why.
+///
+/// The workers of a removed flow outlive it for a moment. They pass its [ID](state::Flow::id), so that they neither read nor
+/// write the queue of its namesake.
 pub trait Cluster: Send + Sync {
     /// Called by each node with each definition that it understands.
     fn route(&self, flow: &str, routing: Routing);
 
     /// Reads the queue of a flow. Each node does so at the same time, and one of them gets the messages.
-    fn open(&self, flow: &str) -> Box<dyn WorkerQueue>;
+    fn open(&self, flow: &str, flow_id: u64) -> Box<dyn WorkerQueue>;
 
     /// Whether anything waits in the queue. It may, whatever the guarantee is now.
     fn has_backlog(&self, flow: &str) -> bool;
@@ -82,7 +87,7 @@ pub trait Cluster: Send + Sync {
     fn dropped(&self, flow: &str) -> u64;
 
     /// The right to read another system for a flow. Each node asks for it, and one of them has it.
-    fn claim(&self, flow: &str) -> Box<dyn Claim>;
+    fn claim(&self, flow: &str, flow_id: u64) -> Box<dyn Claim>;
 
     /// The flow was removed. Called by each node.
     fn close(&self, flow: &str);
@@ -92,13 +97,19 @@ pub trait Cluster: Send + Sync {
     fn has_queues(&self) -> bool;
 
     /// Appends all of these messages to the queue, or none.
-    fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>>;
+    fn enqueue(
+        &self,
+        flow: &str,
+        flow_id: u64,
+        messages: Vec<Arc<Message>>,
+    ) -> BoxFuture<'static, Result<(), String>>;
 
     /// Stores dead letters, in order, and returns for how many of the last there was no room. `contention`: what
     /// to assume besides that in the backlog; `None`: the flow's publishers cannot be refused, so none of them may exceed the limit.
     fn bury(
         &self,
         flow: &str,
+        flow_id: u64,
         letters: Vec<FlowLetter>,
         contention: Option<Contention>,
     ) -> BoxFuture<'static, Result<u64, String>>;

@@ -24,15 +24,19 @@ const SINK_MAX_MS: u64 = 400;
 pub async fn run(broker: Arc<Broker>, history: History) {
     let name = FLOW.client_id.strip_prefix(CONSUMER_PREFIX).expect("the client id of a flow");
     let (queues, filters) = (Queues::new(&broker, QUEUE_BYTES), vec![FLOW.filter.into()]);
-    queues.route(name, Routing { filters: filters.clone(), ..Routing::default() });
     tokio::spawn(queues.clone().reconcile());
-    while broker.state().settings().flow(name).is_none() {
+    let flow_id = loop {
+        let stored = broker.state().settings().flow(name).map(|flow| flow.id);
+        if let Some(flow_id) = stored {
+            break flow_id;
+        }
         // Only its existence matters. Another node may be first.
         let set = Change::SetFlow { name: name.into(), text: "{}".into(), expected: Some(0) };
         let _ = broker.node.change_settings(set).await;
         tokio::time::sleep(RETRY_PAUSE).await;
-    }
-    let mut queue = queues.open(name);
+    };
+    queues.route(name, Routing { flow_id, filters: filters.clone(), ..Routing::default() });
+    let mut queue = queues.open(name, flow_id);
     while !wait_until_routed(&broker, name, &filters).await {
         tokio::time::sleep(RETRY_PAUSE).await;
     }

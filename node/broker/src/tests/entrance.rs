@@ -119,7 +119,7 @@ async fn a_flows_checkpoint_stays_behind_the_messages_that_it_covers() {
     fill_window(&bench);
     let enqueue = FlowAction::Enqueue { messages: vec![message("t", HEAVY_BYTES)] };
     let actions = [enqueue, FlowAction::Checkpoint { checkpoint: "1".into() }];
-    let commands = actions.map(|action| FlowCommand::new("source".into(), u64::MAX, action));
+    let commands = actions.map(|action| FlowCommand::new("source".into(), 0, u64::MAX, action));
     for command in &commands {
         assert!(bench.broker(A).flow_queues.apply(command.clone()).now_or_never().is_none());
     }

@@ -18,9 +18,9 @@ impl Flows {
         self.around.schemas.store(new.clone());
         for (name, running) in self.running.read().iter() {
             if running.plan.borrow().statement().is_some_and(|statement| new.has_changed(&old, statement))
-                && let Some((text, _)) = wanted.texts.get(name)
+                && let Some((stored, _)) = wanted.definitions.get(name)
             {
-                wanted.changes.insert(name.clone(), Some(text.clone()));
+                wanted.changes.insert(name.clone(), Some(stored.clone()));
             }
         }
     }

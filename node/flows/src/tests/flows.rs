@@ -13,7 +13,7 @@ use session::testing::Harness;
 use tokio::time::{sleep, timeout};
 
 use crate::testing::{LIMITS, Published, ScriptedCluster, message};
-use crate::{Flows, NotPublished, Parts};
+use crate::{FlowIdentity, Flows, NotPublished, Parts};
 
 struct Node {
     flows: Arc<Flows>,
@@ -53,7 +53,7 @@ impl Node {
     }
 
     async fn set_texts(&self, texts: &[(&str, String)]) {
-        self.flows.set(texts.iter().map(|(name, text)| (*name, text.as_str())));
+        self.flows.set(texts.iter().map(|(name, text)| (*name, FlowIdentity::default(), text.as_str())));
         assert!(self.flows.settled().await);
     }
 
@@ -296,6 +296,48 @@ async fn nobody_waits_for_flows_that_have_stopped() {
     node.flows.set([]);
     let settled = timeout(Duration::from_secs(20), node.flows.settled()).await;
     assert_eq!(settled, Ok(false));
+}
+
+#[tokio::test]
+async fn a_buffer_is_delivered_only_by_the_flow_that_filled_it() {
+    let with_id = |id| FlowIdentity { id, tenant_retired_ms: 0 };
+    let of_tenant = |tenant_retired_ms| FlowIdentity { id: 0, tenant_retired_ms };
+    let text = |paused: bool| {
+        json!({ "sql": r#"SELECT payload FROM "a""#, "to": "topic:b", "paused": paused }).to_string()
+    };
+    // The first two folders are those of older releases.
+    let cases = [
+        ("f", with_id(0), with_id(0)),
+        ("f~5", of_tenant(5), of_tenant(5)),
+        ("f@7", with_id(7), with_id(7)),
+        ("f", with_id(0), with_id(7)),
+        ("f~5", of_tenant(5), of_tenant(6)),
+        ("f@7", with_id(7), with_id(9)),
+    ];
+    for (folder, before, after) in cases {
+        for restarts in [false, true] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let mut node = Node::start(dir.path(), 1);
+            node.flows.set([("f", before, text(true).as_str())]);
+            assert!(node.flows.settled().await);
+            node.publish(&message("a", "old"));
+            until(|| dir.path().join(folder).exists()).await;
+            if restarts {
+                node.flows.stop().await;
+                node = Node::start(dir.path(), 2);
+            }
+            node.flows.set([("f", after, text(false).as_str())]);
+            assert!(node.flows.settled().await);
+            node.publish(&message("a", "new"));
+
+            let expected: &[&str] = if before == after { &["old", "new"] } else { &["new"] };
+            let sent = node.published.wait_for(expected.len()).await;
+            let payloads: Vec<_> = sent.iter().map(|(_, payload)| payload.as_str()).collect();
+            assert_eq!(payloads, expected, "{before:?} to {after:?}, restarts: {restarts}");
+            until(|| before == after || !dir.path().join(folder).exists()).await;
+            node.flows.stop().await;
+        }
+    }
 }
 
 #[tokio::test]

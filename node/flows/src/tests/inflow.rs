@@ -136,7 +136,7 @@ fn start(
 ) -> (Arc<Flow>, JoinHandle<()>) {
     // Nothing waits on the node.
     let (queue, counters) = queue(Path::new("nowhere"), &keeper(1, LIMITS));
-    let flow = Flow::new("in".into(), counters, queue);
+    let flow = Flow::new("in".into(), crate::FlowIdentity::default(), counters, queue);
     let claim = Box::new(Office(node, owner.subscribe(), system.clone()));
     let system = system.clone();
     let open = move |_| {

@@ -17,7 +17,7 @@ fn taker(name: &str, from: &str) -> Option<Arc<Taker>> {
     let plan = Arc::new(Plan::read(name, &text.to_string(), &Surroundings::default()));
     assert_eq!(plan.trouble(), None);
     let (queue, counters) = queue("/nonexistent".as_ref(), &keeper(1, LIMITS));
-    Taker::new(&Flow::new(name.into(), counters, queue), &plan)
+    Taker::new(&Flow::new(name.into(), crate::FlowIdentity::default(), counters, queue), &plan)
 }
 
 fn found(interests: &Interests, topic: &str, is_event: bool) -> BTreeSet<String> {

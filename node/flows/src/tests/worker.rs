@@ -71,7 +71,7 @@ impl Process {
     pub fn start(folder: &Path, epoch: u64, plan: Arc<Plan>) -> Self {
         let keeper = keeper(epoch, LIMITS);
         let (queue, counters) = queue(folder, &keeper);
-        let flow = Flow::new("f".into(), counters, queue.clone());
+        let flow = Flow::new("f".into(), crate::FlowIdentity::default(), counters, queue.clone());
         let (plan, plans) = watch::channel(plan);
         let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
         let services =
@@ -341,7 +341,7 @@ async fn a_worker_forgets_what_belongs_to_another_node() {
     let round = |from: u64| (from..from + 3).map(|index| waiting(Origin::default(), index, "c")).collect();
     shared.rounds.lock().extend([round(10), round(0)]);
     let (queue, counters) = queue(&dir.path().join("f"), &keeper(1, LIMITS));
-    let flow = Flow::new("f".into(), counters, queue);
+    let flow = Flow::new("f".into(), crate::FlowIdentity::default(), counters, queue);
     let (plan, plans) = watch::channel(plan(&target, |_, _| {}));
     let worker = Worker {
         flow: flow.clone(),

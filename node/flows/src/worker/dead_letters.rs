@@ -35,7 +35,7 @@ pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic:
             .filter_map(|one| flow.rebirths.request(flow, &**births, &one.waiting.arrival))
             .collect();
         // One that is refused is repeated after a later message.
-        join_all(requests.into_iter().map(|request| services.publish.publish(request))).await;
+        join_all(requests.into_iter().map(|request| flow.publish(&*services.publish, request))).await;
     }
     store(flow, services, plan, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
@@ -95,7 +95,7 @@ async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed])
     });
     let (mut letters, mut backoff): (Vec<_>, _) = (letters.collect(), Backoff::default());
     while !letters.is_empty() {
-        match services.cluster.bury(&flow.name, letters.clone(), contention).await {
+        match services.cluster.bury(&flow.name, flow.identity.id, letters.clone(), contention).await {
             Ok(0) => return,
             // They wait, and in the end the flow with them: some may be good rows that an outage has condemned.
             Ok(without_room) => {
@@ -114,7 +114,7 @@ async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed])
 async fn publish(flow: &Flow, services: &Services, letter: Arc<Message>) {
     let mut backoff = Backoff::default();
     loop {
-        match services.publish.publish(letter.clone()).await {
+        match flow.publish(&*services.publish, letter.clone()).await {
             Ok(()) => return,
             Err(NotPublished::Never(why)) => {
                 return flow.counters.trouble(&format!("a dead letter was refused: {why}"));

@@ -170,7 +170,8 @@ impl Worker {
         let sealed: Vec<_> =
             messages.iter().map(|(_, waiting)| envelope::seal(&flow.client_id, waiting, None)).collect();
         let mut backoff = Backoff::default();
-        while let Err(why) = self.services.cluster.enqueue(&flow.name, sealed.clone()).await {
+        while let Err(why) = self.services.cluster.enqueue(&flow.name, flow.identity.id, sealed.clone()).await
+        {
             flow.counters
                 .trouble(&format!("cannot move buffered messages to the replicated queue yet: {why}"));
             sleep(backoff.next(None)).await;

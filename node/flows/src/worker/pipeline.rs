@@ -312,9 +312,9 @@ impl<'a> Pipeline<'a> {
                 action.get_or_insert_with(|| connector.open(&self.plan.context)).deliver(&batch.items).await
             }
             Destination::Topic(republish) => {
-                let (publish, client_id) = (&*self.services.publish, &self.flow.client_id);
+                let publish = &*self.services.publish;
                 let (mut report, deferred) =
-                    republish.deliver(publish, client_id, &batch.items, &batch.blocked_tenants).await;
+                    republish.deliver(publish, self.flow, &batch.items, &batch.blocked_tenants).await;
                 if let Some(why) = deferred.iter().find_map(|row| row.why.as_deref()) {
                     self.flow.counters.trouble(why);
                 }

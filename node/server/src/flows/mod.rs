@@ -9,13 +9,12 @@ mod retained;
 mod session;
 mod trim;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use broker::{Broker, Published, UNDELIVERABLE};
 use connectors::{Reach, Sealer, Secrets};
-use flows::{FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
+use flows::{FlowIdentity, FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
 use state::{Flow, NodeId};
@@ -122,8 +121,12 @@ impl FlowRunner {
 
     /// Has a flow send the retained messages that match `filters`, in the background.
     pub fn send_retained(&self, flow: &str, filters: Vec<Box<str>>) {
-        if let Some((_, queues)) = self.running.get().filter(|_| !filters.is_empty()) {
-            env::spawn(retained::enqueue(queues.clone(), flow.to_owned(), filters));
+        let Some((_, queues)) = self.running.get() else { return };
+        let flow_id = queues.0.broker.state().settings().flow(flow).map(|stored| stored.id);
+        if let Some(flow_id) = flow_id
+            && !filters.is_empty()
+        {
+            env::spawn(retained::enqueue(queues.clone(), flow.to_owned(), flow_id, filters));
         }
     }
 
@@ -144,7 +147,7 @@ async fn follow(
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut changes = broker.node.changes();
-    let (mut seen, mut identities) = (None, BTreeMap::new());
+    let mut seen = None;
     loop {
         changes.mark_unchanged();
         let drain = broker.state().cluster().draining(me);
@@ -154,22 +157,17 @@ async fn follow(
             seen = Some(revision);
             let (schemas, all) = {
                 let state = broker.state();
-                (state.settings().schemas().clone(), state.settings().flows(None, usize::MAX))
+                let settings = state.settings();
+                let identified = |(name, flow): (Arc<str>, Flow)| {
+                    let identity = FlowIdentity::current(settings, &name)?;
+                    Some((name, identity, flow.text))
+                };
+                let all: Vec<_> =
+                    settings.flows(None, usize::MAX).into_iter().filter_map(identified).collect();
+                (settings.schemas().clone(), all)
             };
             flows.set_schemas(schemas);
-            // A snapshot can replace a tenant and its flow in one step. The old flow must end, and its buffer with it.
-            let before = std::mem::replace(&mut identities, tenant_identities(&broker, &all));
-            let is_replaced =
-                |name: &str| before.get(name).is_some_and(|old| identities.get(name) != Some(old));
-            if all.iter().any(|(name, _)| is_replaced(name)) {
-                flows.set(
-                    all.iter()
-                        .filter(|(name, _)| !is_replaced(name))
-                        .map(|(name, flow)| (&**name, &*flow.text)),
-                );
-                flows.settled().await;
-            }
-            flows.set(all.iter().map(|(name, flow)| (&**name, &*flow.text)));
+            flows.set(all.iter().map(|(name, identity, text)| (&**name, *identity, &**text)));
             if !flows.settled().await {
                 return;
             }
@@ -180,13 +178,6 @@ async fn follow(
             _ = stopping.wait_for(|stop| *stop) => return,
         }
     }
-}
-
-/// The identity of each flow's tenant, by the name of the flow.
-fn tenant_identities(broker: &Broker, flows: &[(Arc<str>, Flow)]) -> BTreeMap<Arc<str>, u64> {
-    let identity =
-        |flow: &str| Some(broker.state().settings().tenant_retired_ms(mqtt::tenant::split_name(flow)?.0));
-    flows.iter().filter_map(|(name, _)| Some((name.clone(), identity(name)?))).collect()
 }
 
 /// Publishes as operators do: through the log, so in order and on every live node.
@@ -203,6 +194,10 @@ impl Publish for Publisher {
 
     fn tenant_retired_ms(&self, tenant: &str) -> u64 {
         self.0.state().settings().tenant_retired_ms(tenant)
+    }
+
+    fn has_flow(&self, flow: &str, identity: FlowIdentity) -> bool {
+        FlowIdentity::current(self.0.state().settings(), flow) == Some(identity)
     }
 
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {

@@ -32,6 +32,11 @@ pub(super) fn client_of(flow: &str) -> Arc<str> {
     format!("{CONSUMER_PREFIX}{flow}").into()
 }
 
+/// Whether the flow of this name has this ID.
+pub(super) fn has_flow(state: &State, flow: &str, flow_id: u64) -> bool {
+    state.settings().flow(flow).is_some_and(|stored| stored.id == flow_id)
+}
+
 /// Whether exactly the publishes that match `filters` are stored for a flow.
 pub(super) fn is_routed(state: &State, flow: &str, filters: &[Box<str>]) -> bool {
     let (sessions, client) = (state.sessions(), client_of(flow));
@@ -111,8 +116,10 @@ impl Queues {
             self.0.overflow.retain(|flow| flows.binary_search(flow).is_ok());
             for flow in flows {
                 self.0.overflow.update(&flow).await;
-                if self.drops_oldest(&flow) && self.is_reader(&flow) {
-                    trim::drop_oldest(&self.0.broker, &flow).await;
+                if let Some(flow_id) = self.id_if_drops_oldest(&flow)
+                    && self.is_reader(&flow)
+                {
+                    trim::drop_oldest(&self.0.broker, &flow, flow_id).await;
                 }
                 tokio::task::coop::consume_budget().await;
             }
@@ -123,24 +130,25 @@ impl Queues {
     /// A command for each flow that this node reads and whose route differs from its definition.
     fn outdated_routes(&self) -> Vec<FlowCommand> {
         let all = self.0.routings.lock().clone().into_iter();
-        let outdated = all.filter_map(|(flow, Routing { filters, policy, .. })| {
+        let outdated = all.filter_map(|(flow, Routing { flow_id, filters, policy, .. })| {
             let state = self.0.broker.state();
             let dedup_window_ms = policy.dedup_window_ms.filter(|_| state.cluster().has_bridges());
             // Only the limit that a migration leaves: nodes may be configured with different ones.
             let differs = |queue: &state::WorkQueue| {
                 queue.config.max_bytes == Some(u64::MAX) || queue.options.dedup_window_ms != dedup_window_ms
             };
-            let is_outdated = state.settings().flow(&flow).is_some()
+            let is_outdated = has_flow(&state, &flow, flow_id)
                 && (!is_routed(&state, &flow, &filters)
                     || state.work_queues().get(&flow_queue(&flow)).is_some_and(differs));
-            let route = FlowCommand::new(flow, self.0.max_bytes, FlowAction::Route { filters });
+            let route = FlowCommand::new(flow, flow_id, self.0.max_bytes, FlowAction::Route { filters });
             is_outdated.then_some(FlowCommand { dedup_window_ms, ..route })
         });
         outdated.filter(|command| self.is_reader(&command.flow)).collect()
     }
 
-    fn drops_oldest(&self, flow: &str) -> bool {
-        self.0.routings.lock().get(flow).is_some_and(|routing| routing.policy.drops_oldest)
+    fn id_if_drops_oldest(&self, flow: &str) -> Option<u64> {
+        let routings = self.0.routings.lock();
+        routings.get(flow).filter(|routing| routing.policy.drops_oldest).map(|routing| routing.flow_id)
     }
 
     fn has_subscribed_sessions(&self) -> bool {
@@ -188,16 +196,22 @@ impl Queues {
     pub(super) fn apply(
         &self,
         flow: &str,
+        flow_id: u64,
         action: FlowAction,
     ) -> BoxFuture<'static, Result<u64, ChangeFailed>> {
         let queues = self.0.broker.flow_queues.clone();
-        let command = FlowCommand::new(flow.into(), self.0.max_bytes, action);
+        let command = FlowCommand::new(flow.into(), flow_id, self.0.max_bytes, action);
         Box::pin(async move { queues.apply(command).await })
     }
 
     /// Applies a command that appends messages.
-    pub(super) fn append(&self, flow: &str, action: FlowAction) -> BoxFuture<'static, Result<(), String>> {
-        let applied = self.apply(flow, action);
+    pub(super) fn append(
+        &self,
+        flow: &str,
+        flow_id: u64,
+        action: FlowAction,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let applied = self.apply(flow, flow_id, action);
         Box::pin(async move {
             applied.await.map(drop).map_err(|error| match error {
                 ChangeFailed::Unchanged(Unchanged::Full) => {
@@ -208,8 +222,8 @@ impl Queues {
         })
     }
 
-    fn session(&self, flow: &str) -> Session {
-        Session::new(self.clone(), flow, self.0.closing.lock().remove(flow))
+    fn session(&self, flow: &str, flow_id: u64) -> Session {
+        Session::new(self.clone(), flow, flow_id, self.0.closing.lock().remove(flow))
     }
 
     fn dropped_ever(&self, flow: &str) -> u64 {
@@ -228,11 +242,11 @@ impl Cluster for Queues {
         self.0.rerouted.notify_one();
     }
 
-    fn open(&self, flow: &str) -> Box<dyn WorkerQueue> {
+    fn open(&self, flow: &str, flow_id: u64) -> Box<dyn WorkerQueue> {
         // Those before this start of the node were counted then.
         let before = self.dropped_ever(flow);
         self.0.counted.lock().entry(flow.into()).or_insert(before);
-        Box::new(QueueReader::new(self.session(flow)))
+        Box::new(QueueReader::new(self.session(flow, flow_id)))
     }
 
     fn has_backlog(&self, flow: &str) -> bool {
@@ -257,8 +271,8 @@ impl Cluster for Queues {
         unqueued + if now > before && self.is_reader(flow) { now - before } else { 0 }
     }
 
-    fn claim(&self, flow: &str) -> Box<dyn Claim> {
-        Box::new(SourceClaim(self.session(flow)))
+    fn claim(&self, flow: &str, flow_id: u64) -> Box<dyn Claim> {
+        Box::new(SourceClaim(self.session(flow, flow_id)))
     }
 
     fn close(&self, flow: &str) {
@@ -285,13 +299,19 @@ impl Cluster for Queues {
         self.0.has_queues.load(Ordering::Acquire)
     }
 
-    fn enqueue(&self, flow: &str, messages: Vec<Arc<Message>>) -> BoxFuture<'static, Result<(), String>> {
-        self.append(flow, FlowAction::Enqueue { messages })
+    fn enqueue(
+        &self,
+        flow: &str,
+        flow_id: u64,
+        messages: Vec<Arc<Message>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        self.append(flow, flow_id, FlowAction::Enqueue { messages })
     }
 
     fn bury(
         &self,
         flow: &str,
+        flow_id: u64,
         letters: Vec<FlowLetter>,
         contention: Option<Contention>,
     ) -> BoxFuture<'static, Result<u64, String>> {
@@ -300,7 +320,7 @@ impl Cluster for Queues {
             let Some(max_bytes) = shared.overflow.bury_limit(&flow, contention).await else {
                 return Ok(count);
             };
-            let command = FlowCommand::new(flow, max_bytes, FlowAction::Bury { letters });
+            let command = FlowCommand::new(flow, flow_id, max_bytes, FlowAction::Bury { letters });
             let buried = shared.broker.flow_queues.apply(command).await;
             buried.map(|kept| count - kept).map_err(|error| error.to_string())
         })

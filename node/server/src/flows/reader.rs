@@ -80,7 +80,7 @@ impl QueueReader {
             queue.feed != cursor.feed || cursor.open.front().is_some_and(|behind| behind.messages <= head)
         });
         is_removed
-            || !self.session.queues.is_reader(&self.session.flow)
+            || !self.session.is_reader()
             || (!broker.node.may_acknowledge() && broker.gate.without_lease_ms() > CUT_OFF_MS)
     }
 
@@ -128,7 +128,7 @@ impl QueueReader {
             let positions = queue.oldest().unwrap_or(queue.enqueued())..queue.enqueued();
             (queue.feed, positions, queue.ids.clone(), queue.holes.clone())
         });
-        let is_reader = self.cursor.is_some() || self.session.queues.is_reader(&self.session.flow);
+        let is_reader = self.cursor.is_some() || self.session.is_reader();
         let Some((feed, positions, ids, holes)) = extent.filter(|_| is_reader) else {
             match self.session.queues.has_queues() {
                 true => self.session.changed().await,
@@ -225,7 +225,10 @@ fn start_reading(
 
 fn start_acknowledger(session: &Session, feed: FeedId) -> Acknowledger {
     let (queues, flow) = (session.queues.clone(), session.flow.clone());
-    Acknowledger::new(move |to| queues.apply(&flow, FlowAction::Advance { feed, to }).map(drop).boxed())
+    let flow_id = session.flow_id;
+    Acknowledger::new(move |to| {
+        queues.apply(&flow, flow_id, FlowAction::Advance { feed, to }).map(drop).boxed()
+    })
 }
 
 impl WorkerQueue for QueueReader {

@@ -14,7 +14,7 @@ use super::queues::{Queues, client_of};
 const PAGE_BYTES: usize = 512 << 10;
 
 /// Appends the retained messages that match `filters` to the flow's queue.
-pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>) {
+pub(super) async fn enqueue(queues: Queues, flow: String, flow_id: u64, filters: Vec<Box<str>>) {
     let (client, now_ms, mut count) = (client_of(&flow), env::wall_ms(), 0);
     let nonce = env::random_u64();
     for (at, filter) in filters.iter().enumerate() {
@@ -43,7 +43,9 @@ pub(super) async fn enqueue(queues: Queues, flow: String, filters: Vec<Box<str>>
             let messages: Vec<_> = sealed.collect();
             if messages.is_empty() {
                 tokio::task::yield_now().await;
-            } else if let Err(why) = queues.append(&flow, FlowAction::EnqueueRetained { messages }).await {
+            } else if let Err(why) =
+                queues.append(&flow, flow_id, FlowAction::EnqueueRetained { messages }).await
+            {
                 return warn!(%flow, %why, "some existing retained messages were not sent");
             }
         }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use util::env;
 
-use super::queues::{Queues, client_of};
+use super::queues::{Queues, client_of, has_flow};
 
 /// How often a node checks what is no event, such as its lease.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,6 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Session {
     pub queues: Queues,
     pub flow: Arc<str>,
+    pub flow_id: u64,
     pub client: Arc<str>,
     /// While this node owns the session.
     pub consumer: Option<Consumer>,
@@ -34,14 +35,20 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub fn new(queues: Queues, flow: &str, closing: Option<JoinHandle<()>>) -> Self {
+    pub fn new(queues: Queues, flow: &str, flow_id: u64, closing: Option<JoinHandle<()>>) -> Self {
         let (changes, moves) = (queues.0.broker.node.changes(), queues.0.moved.subscribe());
         let (flow, client) = (flow.into(), client_of(flow));
-        Self { queues, flow, client, consumer: None, closing, changes, moves }
+        Self { queues, flow, flow_id, client, consumer: None, closing, changes, moves }
     }
 
     pub fn broker(&self) -> &Arc<Broker> {
         &self.queues.0.broker
+    }
+
+    /// Whether this node reads for the flow. It never does once the flow is removed: the name may be another's by then.
+    pub fn is_reader(&self) -> bool {
+        let exists = has_flow(&self.broker().state(), &self.flow, self.flow_id);
+        exists && self.queues.is_reader(&self.flow)
     }
 
     /// Completes when another node may have become the flow's reader, or its queue may have come or gone.
@@ -61,7 +68,7 @@ impl Session {
             let _ = closing.await;
             self.closing = None;
         }
-        if !self.broker().node.may_acknowledge() || !self.queues.is_reader(&self.flow) {
+        if !self.broker().node.may_acknowledge() || !self.is_reader() {
             let _ = timeout(CHECK_INTERVAL, self.changed()).await;
             return;
         }
@@ -123,6 +130,6 @@ impl Claim for SourceClaim {
 
     fn remember(&self, checkpoint: String) {
         let action = FlowAction::Checkpoint { checkpoint: checkpoint.into() };
-        drop(env::spawn(self.0.queues.apply(&self.0.flow, action)));
+        drop(env::spawn(self.0.queues.apply(&self.0.flow, self.0.flow_id, action)));
     }
 }

@@ -10,7 +10,7 @@ const HEADROOM_DIVISOR: u64 = 4;
 const SLACK_DIVISOR: u64 = 16;
 
 /// `None`: nothing was dropped. After an error, the next call tries again.
-pub(super) async fn drop_oldest(broker: &Broker, flow: &str) -> Option<()> {
+pub(super) async fn drop_oldest(broker: &Broker, flow: &str, flow_id: u64) -> Option<()> {
     let queue = {
         let state = broker.state();
         state.work_queues().freeze(&flow_queue(flow)).filter(|_| state.cluster().has_bridges())?
@@ -35,6 +35,6 @@ pub(super) async fn drop_oldest(broker: &Broker, flow: &str) -> Option<()> {
         }
     }
     let to = place_of(low).await.filter(|to| *to != head)?;
-    let advance = FlowCommand::new(flow.into(), max_bytes, FlowAction::Advance { feed, to });
+    let advance = FlowCommand::new(flow.into(), flow_id, max_bytes, FlowAction::Advance { feed, to });
     broker.flow_queues.apply(FlowCommand { drops: true, ..advance }).await.ok().map(drop)
 }

@@ -27,8 +27,8 @@ pub(crate) struct FlowHandler<'a> {
 
 impl FlowHandler<'_> {
     pub(crate) fn apply(&mut self, command: &FlowCommand) -> Outcome {
-        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops } = command;
-        if self.cluster.settings.flow(flow).is_none() {
+        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops, flow_id } = command;
+        if self.cluster.settings.flow(flow).is_none_or(|stored| stored.id != *flow_id) {
             return Outcome::Unchanged(Unchanged::NotFound);
         }
         let name = self.ensure_flow_queue(flow, *max_bytes);

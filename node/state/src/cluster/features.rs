@@ -305,6 +305,12 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A new flow gets an [ID](crate::Flow::id).
+    #[inline]
+    pub(crate) fn assigns_flow_ids(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// `apply` enforces memory quotas and the [state credit](crate::CreditLimits).
     #[inline]
     pub fn checks_state_growth(&self) -> bool {

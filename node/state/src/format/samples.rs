@@ -26,7 +26,7 @@ pub(super) fn samples_since_0_3() -> Samples {
     let memory = |bytes| Quotas { memory_bytes: Some(bytes), ..Quotas::default() };
     let config = TenantConfig { quotas: memory(2), user_quotas: memory(1) };
     let tenant = || "acme".parse().expect("a name");
-    let flow = |action| FlowCommand::new("f".into(), 1, action);
+    let flow = |action| FlowCommand::new("f".into(), 0, 1, action);
     let (route, advance) =
         (FlowAction::Route { filters: Vec::new() }, FlowAction::Advance { feed: 2, to: size(3) });
     let report = crate::ArchiveReport {
@@ -265,7 +265,7 @@ fn backlogs() -> Samples {
     vec![
         ("Advance", Command::Advance(vec![advance])),
         ("Discard", Command::Discard(Discard { gaps: vec![gap], consumers: vec![consumer()] })),
-        ("Flow", Command::Flow(FlowCommand::new("f".into(), 1, action))),
+        ("Flow", Command::Flow(FlowCommand::new("f".into(), 0, 1, action))),
     ]
 }
 
@@ -453,6 +453,10 @@ fn work_queues() -> Samples {
 pub(super) fn samples_since_0_4() -> Samples {
     vec![
         ("Credit", Command::Credit(crate::CreditLimits { definitions: 2, subscriptions: 1 })),
+        (
+            "FlowWithId",
+            Command::Flow(FlowCommand::new("f".into(), 2, 1, FlowAction::Route { filters: Vec::new() })),
+        ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

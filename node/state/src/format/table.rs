@@ -143,6 +143,7 @@ commands! {
         flow, max_bytes, action;
         1 => dedup_window_ms since V0_3,
         2 => drops since V0_3,
+        3 => flow_id since V0_4,
     });
     [44] since V0_2: Reseed { seed, is_clock_step };
     [45] since V0_2: Discard(discard);
@@ -172,7 +173,9 @@ fields! {
     ClaimItem<S> {}
     Delayed {}
     Feed {}
-    Flow {}
+    Flow {
+        1 => id since V0_4,
+    }
     Globals {
         1 => drains since V0_1_FIRST,
         2 => flows_revision since V0_1_SECOND,

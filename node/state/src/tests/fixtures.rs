@@ -604,15 +604,16 @@ fn streams_and_work_queues_are_read_as_they_were_first_written() {
 
 #[test]
 fn the_queues_of_flows_are_read_as_they_were_first_written() {
-    use super::flow_queues::{command, letter, publish_skipping, reading, route, set_flow};
+    use super::flow_queues::{NO_ID, command_for, letter, publish_skipping, reading, route, set_flow};
 
+    let command = |action| command_for(NO_ID, action);
     let mut rig = nodes_of(V0_1_THIRD, 1);
     rig.raise(V0_1_SECOND);
     rig.run(1, set_flow());
     rig.raise(V0_1_THIRD);
     let mut now = Vec::new();
     for (name, command) in [
-        ("route", route()),
+        ("route", route(NO_ID)),
         ("filtered", publish_skipping(reading(1), &[flow_queue("other")])),
         ("enqueue", command(FlowAction::Enqueue { messages: vec![reading(0)] })),
         ("retained", command(FlowAction::EnqueueRetained { messages: vec![reading(0)] })),

@@ -2,17 +2,27 @@
 
 use super::store::restored;
 use super::*;
+use crate::release::V0_3;
 
 const SESSION: &str = "$flow/f";
 /// Room for ten of the messages here.
 const MAX_BYTES: u64 = 100;
 
-pub(super) fn command(action: FlowAction) -> Command {
-    Command::Flow(FlowCommand::new("f".into(), MAX_BYTES, action))
+/// The ID of a cluster's first flow.
+const FIRST_ID: u64 = 1;
+/// The ID of a flow that an older release has added.
+pub(super) const NO_ID: u64 = 0;
+
+pub(super) fn command_for(flow_id: u64, action: FlowAction) -> Command {
+    Command::Flow(FlowCommand::new("f".into(), flow_id, MAX_BYTES, action))
 }
 
-pub(super) fn route() -> Command {
-    command(FlowAction::Route { filters: vec!["t/+".into()] })
+fn command(action: FlowAction) -> Command {
+    command_for(FIRST_ID, action)
+}
+
+pub(super) fn route(flow_id: u64) -> Command {
+    command_for(flow_id, FlowAction::Route { filters: vec!["t/+".into()] })
 }
 
 pub(super) fn set_flow() -> Command {
@@ -22,7 +32,7 @@ pub(super) fn set_flow() -> Command {
 fn routed() -> Rig {
     let mut rig = Rig::new(1);
     rig.run(1, set_flow());
-    rig.run(1, route());
+    rig.run(1, route(FIRST_ID));
     rig
 }
 
@@ -94,12 +104,12 @@ fn each_publish_of_an_upgraded_flow_is_in_its_session_or_in_its_queue() {
     rig.run(1, set_flow());
     let (incarnation, _) = rig.claim_without_login(1, persistent(SESSION));
     rig.subscribe(1, SESSION, incarnation, &[sub("t/+", 1)]);
-    for step in [Command::Raise { level: FEATURE_LEVEL }, route(), route()] {
+    for step in [Command::Raise { level: FEATURE_LEVEL }, route(NO_ID), route(NO_ID)] {
         rig.run(1, step);
         rig.run(1, publish(reading(1)));
     }
     assert_eq!((rig.deliveries(SESSION).len(), queue(&rig.state).size().messages), (1, 2));
-    rig.run(1, command(FlowAction::Checkpoint { checkpoint: "at 5".into() }));
+    rig.run(1, command_for(NO_ID, FlowAction::Checkpoint { checkpoint: "at 5".into() }));
     let expected = FlowState { checkpoint: Some("at 5".into()), predates_queues: true, dropped: 0 };
     assert_eq!(queue(&restored(&rig.state)).flow, expected);
     assert_eq!(Contents::read(&mut bytes(&rig.state).as_slice()).expect("a snapshot").jobs, 2);
@@ -124,6 +134,34 @@ fn it_is_removed_with_its_flow_and_its_messages_are_counted() {
     rig.run(1, Command::Settings(Change::RemoveFlow { name: "f".into() }));
     assert!(rig.effects.iter().any(|effect| matches!(effect, Effect::Dropped(Dropped { count: 2, .. }))));
     // From a node that has not applied the removal yet.
-    assert_eq!(rig.run(1, route()), Outcome::Unchanged(Unchanged::NotFound));
+    assert_eq!(rig.run(1, route(FIRST_ID)), Outcome::Unchanged(Unchanged::NotFound));
     assert!(rig.state.work_queues().is_empty() && !matched(&rig.state, "t/1", 1).must_log);
+}
+
+#[test]
+fn commands_for_a_removed_flow_do_not_reach_its_namesake() {
+    let id = |state: &State| state.settings().flow("f").expect("the flow").id;
+    for level in [V0_3, FEATURE_LEVEL] {
+        let mut rig = Rig::at(level).with_nodes(1);
+        rig.run(1, set_flow());
+        let removed = id(&rig.state);
+        rig.run(1, Command::Raise { level: FEATURE_LEVEL });
+        let edit = Change::SetFlow { name: "f".into(), text: "{ }".into(), expected: None };
+        rig.run(1, Command::Settings(edit));
+        assert_eq!(id(&rig.state), removed, "an upgrade and an edit keep the flow's buffers");
+
+        rig.run(1, Command::Settings(Change::RemoveFlow { name: "f".into() }));
+        rig.run(1, set_flow());
+        for action in [
+            FlowAction::Route { filters: vec!["t/+".into()] },
+            FlowAction::Enqueue { messages: vec![reading(1)] },
+            FlowAction::Bury { letters: vec![letter()] },
+            FlowAction::Checkpoint { checkpoint: "at 5".into() },
+        ] {
+            assert_eq!(rig.run(1, command_for(removed, action)), Outcome::Unchanged(Unchanged::NotFound));
+        }
+        assert!(rig.state.work_queues().is_empty());
+        let added = id(&restored(&rig.state));
+        assert_eq!(rig.run(1, route(added)), Outcome::Ok);
+    }
 }

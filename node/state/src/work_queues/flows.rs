@@ -54,7 +54,7 @@ pub struct FlowLetter {
     pub attempts: u32,
 }
 
-/// Void unless the flow exists.
+/// Void unless the flow exists with this ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowCommand {
     pub flow: Arc<str>,
@@ -67,11 +67,14 @@ pub struct FlowCommand {
     /// For `Advance`: the messages were not sent, and count as dropped.
     #[serde(skip)]
     pub drops: bool,
+    /// The proposer may still be running a removed flow of this name. See [`Flow::id`](crate::Flow::id).
+    #[serde(skip)]
+    pub flow_id: u64,
 }
 
 impl FlowCommand {
-    pub fn new(flow: Arc<str>, max_bytes: u64, action: FlowAction) -> Self {
-        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false }
+    pub fn new(flow: Arc<str>, flow_id: u64, max_bytes: u64, action: FlowAction) -> Self {
+        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false, flow_id }
     }
 }
 

@@ -224,7 +224,7 @@ mod tests {
             ),
         ];
         let stored = flows.iter().map(|(name, definition)| {
-            ((*name).into(), Flow { text: definition.to_text().into(), revision: 1 })
+            ((*name).into(), Flow { text: definition.to_text().into(), revision: 1, id: 1 })
         });
         let text = written(&stored.collect()).expect("readable");
         let read = parsed(&text).expect(&text);

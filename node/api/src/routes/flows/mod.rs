@@ -109,7 +109,7 @@ fn stored(node: &Node, name: &str) -> Result<Flow, ApiError> {
 
 /// The definition and its revision.
 fn find(node: &Node, name: &str) -> Result<(Definition, u64), ApiError> {
-    let Flow { text, revision } = stored(node, name)?;
+    let Flow { text, revision, .. } = stored(node, name)?;
     Ok((read(name, &text)?, revision))
 }
 

@@ -20,6 +20,10 @@ pub struct Flow {
     pub text: Arc<str>,
     /// That of all flows when this one was set.
     pub revision: u64,
+    /// Distinguishes this flow from removed ones of the same name: the revision at which it was added, or 0 if that was
+    /// before [`V0_4`](crate::release::V0_4).
+    #[serde(skip)]
+    pub id: u64,
 }
 
 impl Flow {
@@ -74,9 +78,17 @@ impl Flows {
         {
             return Err(Unchanged::Full);
         }
+        let id = before.map_or(0, |flow| flow.id);
         self.revision += 1;
-        self.put(Arc::clone(name), Flow { text: Arc::clone(text), revision: self.revision });
+        self.put(Arc::clone(name), Flow { text: Arc::clone(text), revision: self.revision, id });
         Ok(true)
+    }
+
+    /// Sets the [ID](Flow::id) of a flow that was just added.
+    pub(super) fn assign_id(&mut self, name: &Arc<str>) {
+        if let Some(flow) = self.all.get(name).cloned() {
+            self.put(Arc::clone(name), Flow { id: flow.revision, ..flow });
+        }
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Result<(), Unchanged> {

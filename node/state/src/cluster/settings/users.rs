@@ -35,6 +35,7 @@ impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
         let allows_many_users = self.allows_many_users();
+        let assigns_flow_ids = self.assigns_flow_ids();
         if matches!(change, Change::SetFlow { name, .. } if self.has_tenant_registry() && self.lacks_tenant_of(name))
         {
             return Err(Unchanged::NotFound);
@@ -51,6 +52,11 @@ impl Cluster {
                     && settings.user(name).is_none() =>
             {
                 Err(Unchanged::Full)
+            }
+            Change::SetFlow { name, .. } if assigns_flow_ids && settings.flow(name).is_none() => {
+                settings.change(change, self.clock.now_ms)?;
+                settings.flows.assign_id(name);
+                Ok(Some(change.clone()))
             }
             _ => Ok(settings.change(change, self.clock.now_ms)?.then(|| change.clone())),
         }
