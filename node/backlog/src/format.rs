@@ -3,7 +3,7 @@
 //! ```text
 //! file:   magic 7 │ format u8 │ frame…
 //! frame:  length u32 │ crc32c u32 of the length and the record │ record (postcard)
-//! record: the fields of `Record` │ its `Annotation`, if it has one
+//! record: the fields of `Record` │ its `Annotation`, if it has one │ the annotation's `date_ms`, if it has one
 //! ```
 
 use std::io::{self, Read};
@@ -30,6 +30,9 @@ pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
     postcard::to_io(record, &mut *to).map_err(io::Error::other)?;
     if let Some(annotation) = &record.annotation {
         postcard::to_io(annotation, &mut *to).map_err(io::Error::other)?;
+        if let Some(date_ms) = &annotation.date_ms {
+            postcard::to_io(date_ms, &mut *to).map_err(io::Error::other)?;
+        }
     }
     fill_header(&mut to[start..])
 }
@@ -39,6 +42,9 @@ pub(crate) fn encode_body<'a>(record: &Record, scratch: &'a mut [u8]) -> Option<
     let mut len = postcard::to_slice(record, scratch).ok()?.len();
     if let Some(annotation) = &record.annotation {
         len += postcard::to_slice(annotation, &mut scratch[len..]).ok()?.len();
+        if let Some(date_ms) = &annotation.date_ms {
+            len += postcard::to_slice(date_ms, &mut scratch[len..]).ok()?.len();
+        }
     }
     Some(&scratch[..len])
 }
@@ -80,7 +86,11 @@ pub(crate) fn decode_body(body: &[u8]) -> io::Result<Record> {
     let malformed = |error| damaged(&format!("a stored message is malformed: {error}"));
     let (mut record, rest) = postcard::take_from_bytes::<Record>(body).map_err(malformed)?;
     if !rest.is_empty() {
-        record.annotation = Some(postcard::from_bytes(rest).map_err(malformed)?);
+        let (mut annotation, rest) = postcard::take_from_bytes::<Annotation>(rest).map_err(malformed)?;
+        if !rest.is_empty() {
+            annotation.date_ms = Some(postcard::from_bytes(rest).map_err(malformed)?);
+        }
+        record.annotation = Some(Box::new(annotation));
     }
     Ok(record)
 }
@@ -91,8 +101,9 @@ fn recovered_len(bytes: &[u8]) -> Option<usize> {
     let (header, body) = bytes.split_at_checked(FRAME_HEADER_LEN)?;
     let (_, after_record) = postcard::take_from_bytes::<Record>(body).ok()?;
     let after_annotation = postcard::take_from_bytes::<Annotation>(after_record).ok().map(|(_, rest)| rest);
-    let mut lengths =
-        std::iter::once(after_record).chain(after_annotation).map(|rest| body.len() - rest.len());
+    let after_date = after_annotation.and_then(|rest| Some(postcard::take_from_bytes::<u64>(rest).ok()?.1));
+    let ends = std::iter::once(after_record).chain(after_annotation).chain(after_date);
+    let mut lengths = ends.map(|rest| body.len() - rest.len());
     let len = lengths.find(|len| header[4..] == checksum((*len as u32).to_le_bytes(), &body[..*len]))?;
     Some(FRAME_HEADER_LEN + len)
 }

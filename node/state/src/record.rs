@@ -114,18 +114,26 @@ impl Record {
         self.targets.iter().find(|target| target.feed == feed).copied()
     }
 
-    /// 0 without an annotation.
+    /// The key by which a stream is searched, which never decreases. 0 without an annotation.
     pub fn timestamp_ms(&self) -> u64 {
         self.annotation.as_ref().map_or(0, |annotation| annotation.timestamp_ms)
     }
+
+    /// When the message was received. It is earlier than the timestamp after the clocks were set back.
+    pub fn date_ms(&self) -> u64 {
+        self.annotation.as_ref().and_then(|annotation| annotation.date_ms).unwrap_or(self.timestamp_ms())
+    }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: u64,
     /// Set for a dead letter.
     pub failure: Option<Failure>,
+    /// The true date, if the timestamp is ahead of it. The store encodes it last.
+    #[serde(skip)]
+    pub date_ms: Option<u64>,
 }
 
 /// What a dead letter says besides its message.
@@ -133,7 +141,7 @@ pub struct Annotation {
 pub struct Failure {
     /// The `job-id` that workers saw.
     pub job: u64,
-    /// The job's timestamp.
+    /// The job's date.
     pub enqueued_ms: u64,
     pub attempts: u32,
     /// Of the last attempt.

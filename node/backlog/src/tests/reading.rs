@@ -38,7 +38,8 @@ fn records_around_the_size_that_is_encoded_early_are_stored_whole() {
     let store = MessageStore::default();
     let annotated = |at| {
         let record = record_at(at, &[(1, at)], &"x".repeat(1_950 + at as usize));
-        let annotation = Some(Box::new(state::Annotation { timestamp_ms: u64::MAX, failure: None }));
+        let date_ms = (at % 2 == 1).then_some(1_800_000_000_000);
+        let annotation = Some(Box::new(state::Annotation { timestamp_ms: u64::MAX, failure: None, date_ms }));
         Arc::new(Record { annotation, ..Record::clone(&record) })
     };
     let records: Vec<_> = (0..120).map(annotated).collect();

@@ -225,11 +225,13 @@ fn a_file_that_is_replaced_by_another_of_the_same_size_is_reported() {
 #[test]
 fn any_flipped_bit_costs_at_most_one_record_even_without_the_index() {
     let needed = Needed::new(vec![FeedRange { feed: 1, positions: 0..4 }], ALL_SEEN);
-    let annotation = Some(Box::new(state::Annotation { timestamp_ms: 7, failure: None }));
     let intact = MemoryVolume::default();
     let store = in_memory(&intact);
-    store.append(Arc::new(Record { annotation, ..Record::clone(&record(0)) }));
-    write(&store, 1..4);
+    for (position, date_ms) in [(0, None), (1, Some(5))] {
+        let annotation = Some(Box::new(state::Annotation { timestamp_ms: 7, failure: None, date_ms }));
+        store.append(Arc::new(Record { annotation, ..Record::clone(&record(position)) }));
+    }
+    write(&store, 2..4);
     let content = intact.read(0, 0, usize::MAX).expect("a file");
     for bit in 0..content.len() * 8 {
         let volume = MemoryVolume::default();

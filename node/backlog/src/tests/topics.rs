@@ -14,7 +14,8 @@ const POSITIONS: Range<u64> = (1 << 19) - 150..(1 << 19) + 150;
 fn of_stream(position: u64) -> Arc<Record> {
     let record = Record::clone(&record_at(position, &[(STREAM, position)], "x"));
     let message = record.message.with_topic(&format!("room/{}", position % 7));
-    let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000 + position, failure: None }));
+    let annotation =
+        Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000 + position, ..Annotation::default() }));
     Arc::new(Record { message: Arc::new(message), annotation, ..record })
 }
 
@@ -133,7 +134,7 @@ fn a_collection_keeps_the_entries_of_retained_records_and_removes_the_others() {
 fn annotations_are_read_as_they_were_first_written() {
     let failure =
         Some(Failure { job: 7, enqueued_ms: 9, attempts: 5, reason: FailureReason::Rejected(0x83) });
-    let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000, failure }));
+    let annotation = Some(Box::new(Annotation { timestamp_ms: 1_800_000_000_000, failure, date_ms: None }));
     let record = Record { annotation, ..Record::clone(&of_stream(1)) };
     let mut now = Vec::new();
     crate::format::encode(&record, &mut now).expect("encodable");

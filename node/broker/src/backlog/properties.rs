@@ -8,8 +8,8 @@ use state::{Address, BY_TOPIC, Record};
 
 /// They follow the publisher's own properties, which are renamed if they have the same names. `ts` is in microseconds,
 /// as in EMQX.
-fn properties(record: &Record, numbers: &[(&str, u64)], last: Option<(&str, u64)>) -> Vec<u8> {
-    let timestamp = [("ts", record.timestamp_ms().saturating_mul(1000))];
+fn properties(record: &Record, time_ms: u64, numbers: &[(&str, u64)], last: Option<(&str, u64)>) -> Vec<u8> {
+    let timestamp = [("ts", time_ms.saturating_mul(1000))];
     let (own, added) = (record.message.properties(), || numbers.iter().chain(&timestamp).chain(&last));
     let mut properties = Vec::with_capacity(own.len());
     stamps::append_renamed(&mut properties, Properties::new(own), |name| {
@@ -23,7 +23,7 @@ fn properties(record: &Record, numbers: &[(&str, u64)], last: Option<(&str, u64)
 }
 
 pub(crate) fn stream_properties(record: &Record, offset: u64) -> Vec<u8> {
-    properties(record, &[("offset", offset)], None)
+    properties(record, record.timestamp_ms(), &[("offset", offset)], None)
 }
 
 pub(crate) fn job_message(
@@ -35,7 +35,8 @@ pub(crate) fn job_message(
 ) -> Message {
     let numbers = [("job-id", job_id), ("attempt", attempt.into())];
     let token = fencing_token.map(|token| ("fencing-token", token));
-    Publication { topic, properties: &properties(record, &numbers, token), ..record.message.borrow() }.into()
+    let properties = properties(record, record.date_ms(), &numbers, token);
+    Publication { topic, properties: &properties, ..record.message.borrow() }.into()
 }
 
 /// The message as a session gets it from this address.

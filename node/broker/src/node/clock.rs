@@ -141,6 +141,15 @@ impl LocalNode {
         self.state().cluster().date_ms(env::wall_ms(), self.clock.now_ms())
     }
 
+    /// See [`State::timestamps_ahead_ms`]. The state must not be locked.
+    pub fn timestamps_ahead_ms(&self) -> u64 {
+        if !self.is_clock_known() {
+            return 0;
+        }
+        let state = self.state();
+        state.timestamps_ahead_ms(state.cluster().date_ms(env::wall_ms(), self.clock.now_ms()))
+    }
+
     /// Keeps this node's vote on the cluster's date current, even if it has no publishers. Call this regularly.
     pub(crate) fn refresh_date(&self) {
         let report = DateReport { wall_ms: env::wall_ms(), clock_ms: self.clock.now_ms() };

@@ -44,7 +44,7 @@ impl WorkQueues {
                 .await
                 .unwrap_or_default();
             let Some((_, first)) = records.first() else { return };
-            let jobs = records.iter().map(|(id, r)| (*id, r.message.clone(), r.timestamp_ms())).collect();
+            let jobs = records.iter().map(|(id, r)| (*id, r.message.clone(), r.date_ms())).collect();
             let bury = WorkCommand::Bury { name: name.clone(), feed: queue.feed, jobs };
             self.node.report_date();
             let sponsor = Sponsor::owner(Owner::Queue(name.clone()));
@@ -108,7 +108,7 @@ impl WorkQueues {
         let letter = |(id, record): (u64, Arc<Record>)| {
             let failure = record.annotation.as_ref().and_then(|annotation| annotation.failure.clone());
             let failure = failure.ok_or_else(|| io::Error::other("a dead letter has no reason"))?;
-            Ok(DeadLetter { id, failed_ms: record.timestamp_ms(), failure, message: record.message.clone() })
+            Ok(DeadLetter { id, failed_ms: record.date_ms(), failure, message: record.message.clone() })
         };
         records.into_iter().map(letter).collect()
     }

@@ -84,7 +84,7 @@ impl WorkQueues {
                 id: queue.ids.job_id(position),
                 status,
                 key: queue.options.order_by.map(|key| key.of(name, &message).into()),
-                enqueued_ms: record.timestamp_ms(),
+                enqueued_ms: record.date_ms(),
                 age_ms: now_ms.saturating_sub(record.received_ms),
                 expires_in_ms: (message.expires_at_ms > 0)
                     .then(|| message.expires_at_ms.saturating_sub(now_ms)),

@@ -136,7 +136,7 @@ impl Copy {
         let mut properties = record.message.properties().to_vec();
         if !Properties::new(&properties).any(|it| matches!(it, Property::UserProperty(ORIGIN_TIME, _))) {
             // Only a string of 64 KiB is too long.
-            let _ = encode::user_property(&mut properties, ORIGIN_TIME, &record.timestamp_ms().to_string());
+            let _ = encode::user_property(&mut properties, ORIGIN_TIME, &record.date_ms().to_string());
         }
         self.rebased(record.message.with_properties(&properties))
     }

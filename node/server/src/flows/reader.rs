@@ -191,7 +191,7 @@ impl Cursor {
         tracks_births: bool,
     ) -> Vec<Waiting> {
         let messages = records.iter().filter_map(|record| {
-            let (at, at_ms) = (record.target(self.feed)?.at, record.timestamp_ms());
+            let (at, at_ms) = (record.target(self.feed)?.at, record.date_ms());
             self.open.push_back(at + Size::of(record.message.size_bytes()));
             self.next = at.messages + 1;
             // Messages that an older release has queued have no salt, and rely on the timestamp when positions repeat.

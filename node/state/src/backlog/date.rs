@@ -2,11 +2,15 @@
 //!
 //! The replicated clock ticks four times a second and is no date. So a node puts its wall clock into the log ahead of its
 //! publishes, and `apply` corrects it if it differs from [the cluster's](crate::Cluster::date_ms).
+//!
+//! Timestamps are search keys, and cannot follow a clock that is set back. Records then carry the true date as well.
 
 use serde::{Deserialize, Serialize};
 
 /// A last timestamp that is further ahead of the date comes from a wrong clock.
 const CORRECTION_MS: u64 = 60_000;
+/// The dates of two nodes can differ by this much, so a smaller lead of the timestamps is no sign of a wrong clock.
+const SKEW_MAX_MS: u64 = 2_000;
 
 /// A node's wall clock and its estimate of the replicated clock, read together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +37,11 @@ impl Date {
         self.correct_if(clock_ms, || !is_monotonic);
         self.last_timestamp_ms = self.last_timestamp_ms.max(self.now_ms(clock_ms));
         self.last_timestamp_ms
+    }
+
+    /// How far the timestamps are ahead of `date_ms`, unless skew explains it.
+    pub(crate) fn lead_ms(&self, date_ms: u64) -> Option<u64> {
+        self.last_timestamp_ms.checked_sub(date_ms).filter(|lead_ms| *lead_ms > SKEW_MAX_MS)
     }
 
     /// Lets timestamps that a wrong clock has put in the future return to the date, if they `may_go_back`.

@@ -185,12 +185,12 @@ impl Feeds {
     /// As [`Self::append_to`], for a stream or a work queue.
     pub(crate) fn append_dated(&mut self, feed: FeedId, tail: &mut Size, size_bytes: usize) {
         self.append_to(feed, tail, size_bytes);
-        self.annotation = Some(Annotation { timestamp_ms: 0, failure: None });
+        self.annotation = Some(Annotation::default());
     }
 
     /// Marks the message as a dead letter.
     pub(crate) fn annotate(&mut self, failure: Failure) {
-        self.annotation = Some(Annotation { timestamp_ms: 0, failure: Some(failure) });
+        self.annotation = Some(Annotation { failure: Some(failure), ..Annotation::default() });
     }
 
     /// Has the node store the message once, if it was appended to any feed.
@@ -201,12 +201,16 @@ impl Feeds {
         }
         let (offset, targets) = (self.counters.next_offset, self.targets.drain(..).collect());
         self.counters.next_offset += 1;
-        let (clock_ms, is_monotonic) = (cluster.clock_ms(), cluster.has_monotonic_timestamps());
-        let dated = |annotation| Annotation {
-            timestamp_ms: self.date.next_timestamp_ms(clock_ms, is_monotonic),
-            ..annotation
-        };
-        let annotation = self.annotation.take().map(dated).map(Box::new);
+        let clock_ms = cluster.clock_ms();
+        let mut annotation = self.annotation.take().map(Box::new);
+        if let Some(annotation) = &mut annotation {
+            annotation.timestamp_ms =
+                self.date.next_timestamp_ms(clock_ms, cluster.has_monotonic_timestamps());
+            let date_ms = self.date.now_ms(clock_ms);
+            if self.date.lead_ms(date_ms).is_some() && cluster.stores_true_dates() {
+                annotation.date_ms = Some(date_ms);
+            }
+        }
         let record =
             Record { offset, received_ms: clock_ms, targets, message: Arc::clone(message), annotation };
         effects.push(Effect::Store(Arc::new(record)));

@@ -228,6 +228,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// A record has its true date beside a timestamp that a wrong clock has left in the future.
+    #[inline]
+    pub(crate) fn stores_true_dates(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// Deduplication windows stand still while the whole cluster is down or restarting.
     #[inline]
     pub(crate) fn has_service_clock(&self) -> bool {

@@ -57,6 +57,13 @@ impl State {
         SessionsView { cluster: &self.cluster, sessions: &self.sessions, feeds: &self.queues.feeds }
     }
 
+    /// How far the timestamps of streams are ahead of `date_ms` after the clocks were set back; 0: they are not.
+    pub fn timestamps_ahead_ms(&self, date_ms: u64) -> u64 {
+        let Some(lead_ms) = self.queues.feeds.date.lead_ms(date_ms) else { return 0 };
+        let has_messages = self.routing.streams.iter().any(|(_, stream)| !stream.offsets().is_empty());
+        if has_messages { lead_ms } else { 0 }
+    }
+
     /// Whether there is any stream or work queue.
     #[inline]
     pub fn has_sinks(&self) -> bool {

@@ -107,3 +107,42 @@ fn timestamps_stand_still_after_a_correction_until_the_streams_are_empty() {
     rig.run(1, Command::Stream(StreamCommand::Purge { name: "log".into(), feed }));
     assert_eq!(stamp(&mut rig, 1, 0), 0);
 }
+
+/// How far the last record's date is ahead of the true date.
+fn date_error_ms(rig: &Rig) -> i64 {
+    let record = rig.records.by_address.values().next_back().expect("a record");
+    record.date_ms().wrapping_sub(true_date_ms(rig)).cast_signed()
+}
+
+#[test]
+fn records_have_the_true_date_while_timestamps_are_ahead() {
+    for skew_ms in [5_000, SKEW_MS, 315_360_000_000] {
+        let mut rig = rig(&[skew_ms]);
+        let ahead_ms = |rig: &Rig| rig.state.timestamps_ahead_ms(true_date_ms(rig)).cast_signed();
+        assert_eq!([stamp(&mut rig, 1, skew_ms), date_error_ms(&rig)], [skew_ms; 2]);
+        for elapsed_ms in [100, 200] {
+            assert_eq!([stamp(&mut rig, 1, 0), ahead_ms(&rig)], [skew_ms - elapsed_ms; 2]);
+            assert_eq!(date_error_ms(&rig), 0);
+            rig.state = restored(&rig.state);
+        }
+        let feed = rig.state.streams().get("log").expect("the stream").feed;
+        rig.run(1, Command::Stream(StreamCommand::Purge { name: "log".into(), feed }));
+        assert_eq!(ahead_ms(&rig), 0);
+    }
+}
+
+#[test]
+fn skew_between_nodes_neither_reorders_dates_nor_counts_as_a_lead() {
+    let mut rig = rig(&[0, -900, 900]);
+    assert_eq!([stamp(&mut rig, 3, 900), stamp(&mut rig, 2, -900)], [900, 800]);
+    assert_eq!(date_error_ms(&rig), 800);
+    assert_eq!(rig.state.timestamps_ahead_ms(true_date_ms(&rig) - 900), 0);
+}
+
+#[test]
+fn release_0_3_stores_no_separate_date() {
+    let mut rig = Rig::at(release::V0_3).with_nodes(1);
+    rig.run(1, declare("log", &["log"], false));
+    stamp(&mut rig, 1, SKEW_MS);
+    assert_eq!([stamp(&mut rig, 1, 0), date_error_ms(&rig)], [SKEW_MS - 100; 2]);
+}
