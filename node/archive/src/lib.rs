@@ -7,6 +7,7 @@
 //! catalog   the header of a segment, which describes the whole archive
 //! timeline  maps dates to segments across steps of the cluster's clock
 //! layout    `Archive`: segments and bases as named objects
+//! reports   the heartbeats of standby nodes, and the receipt of a handover
 //! upkeep    verification and retention
 //! ```
 
@@ -18,6 +19,7 @@ mod layout;
 mod memory;
 #[cfg(feature = "object-store")]
 mod remote;
+mod reports;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -27,6 +29,7 @@ mod upkeep;
 pub use catalog::{Base, Damage, Head};
 pub use layout::{Archive, OBJECT_BYTES, Segment, Tip};
 pub use memory::MemoryStore;
+pub use reports::{HandoverId, ReportRegister, StandbyReport};
 pub use store::{Error, Result};
 pub use timeline::{ClockDoubt, ClockReading, RestorePoint, Timeline};
 pub use upkeep::Verifier;
