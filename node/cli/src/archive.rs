@@ -127,6 +127,7 @@ fn describe(status: &ArchiveStatus) -> String {
     rows.extend(status.verified_at_ms.map(|ms| ("verified", shown_date(ms))));
     rows.extend(status.resetting.then(|| ("reset", "in progress".to_owned())));
     rows.extend(status.gap.clone().map(|cause| ("gap", cause)));
+    rows.extend(status.stale.clone().map(|why| ("stale", why)));
     rows.extend(status.error.clone().map(|error| ("error", error)));
     rows.iter().map(|(name, value)| format!("{name:<11} {}\n", out::escaped(value))).collect()
 }

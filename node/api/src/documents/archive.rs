@@ -19,6 +19,9 @@ pub struct ArchiveStatus {
     pub verified_at_ms: Option<u64>,
     /// Why archiving or following fails.
     pub error: Option<String>,
+    /// On a standby: why its state is too old to be that of a running cluster. It can still be promoted.
+    #[serde(default)]
+    pub stale: Option<String>,
     /// The cause of a gap that was found in the last 24 hours.
     pub gap: Option<String>,
     /// A reset has not deleted the history yet.

@@ -7,9 +7,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use broker::audit;
 use serde_json::json;
-use server::archive::{
-    Error, Restore, RestoreOptions, Restored, Standby, StandbyProgress, check_restorable, is_handed_over,
-};
+use server::archive::{Error, Restore, RestoreOptions, Restored, Standby, check_restorable, is_handed_over};
 use server::{Node, RestoreSource};
 use state::ArchiveCommand;
 use tokio::sync::oneshot;
@@ -43,9 +41,13 @@ pub fn status(node: &Node) -> ArchiveStatus {
         (_, None) => return only("disabled"),
         (Some(member), _) => member,
         (None, Some(standby)) if node.is_standby() => {
-            let StandbyProgress { until_ms, error } = standby.progress();
-            let lag_ms = until_ms.map(|ms| env::wall_ms().saturating_sub(ms));
-            return ArchiveStatus { lag_ms, error, ..only("standby") };
+            let progress = standby.progress();
+            return ArchiveStatus {
+                lag_ms: progress.age_ms(),
+                stale: progress.staleness(),
+                error: progress.error,
+                ..only("standby")
+            };
         }
         (None, _) => return only("starting"),
     };
@@ -81,6 +83,7 @@ pub fn status(node: &Node) -> ArchiveStatus {
         bytes: report.bytes,
         verified_at_ms: Some(report.verified_ms).filter(|ms| *ms > 0),
         error,
+        stale: None,
         gap: report.gap.filter(|(found_ms, _)| now_ms < found_ms + GAP_SHOWN_MS).map(|(_, what)| what),
         resetting: report.reset_ms < reset_ms,
     }

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use state::State;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
-use util::env;
+use util::env::{self, Instant};
 
 use super::follower::Follower;
 use super::{Replay, shown_date};
@@ -24,12 +24,51 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Only a listing tells a deleted segment from one that is yet to come, and it costs as much as a dozen reads.
 const POLLS_PER_LISTING: u32 = 30;
+/// An idle cluster uploads once a minute, and counts as failing when it is 20 s behind.
+const AGE_MAX_MS: u64 = 80_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct StandbyProgress {
     /// `None`: it has no base yet.
     pub until_ms: Option<u64>,
     pub error: Option<String>,
+    /// When `until_ms` last changed.
+    advanced_at: Option<Instant>,
+    /// The archive ends with a handover.
+    is_final: bool,
+}
+
+impl StandbyProgress {
+    /// The age of the replayed state. Dates alone would hide the silence of a cluster whose clock was ahead.
+    pub fn age_ms(&self) -> Option<u64> {
+        let silence_ms = self.advanced_at.map_or(0, |at| at.elapsed().as_millis() as u64);
+        Some(env::wall_ms().saturating_sub(self.until_ms?).max(silence_ms))
+    }
+
+    /// Why the replayed state is too old to be that of a running cluster.
+    pub fn staleness(&self) -> Option<String> {
+        let age_s = self.age_ms().filter(|age_ms| *age_ms > AGE_MAX_MS)? / 1_000;
+        Some(if self.is_final {
+            format!(
+                "the cluster handed over {age_s} s ago; promote the standby or, if the handover was called off, set \
+                 the new archive.url"
+            )
+        } else {
+            format!(
+                "the replayed state is {age_s} s old; if the cluster is running, compare archive.url and the clocks \
+                 of both regions"
+            )
+        })
+    }
+
+    fn update(&mut self, until_ms: Option<u64>, is_final: bool, error: Option<String>) {
+        if until_ms != self.until_ms {
+            self.advanced_at = Some(env::now());
+        }
+        self.until_ms = until_ms;
+        self.is_final = is_final;
+        self.error = error;
+    }
 }
 
 pub struct Standby {
@@ -88,12 +127,13 @@ impl Standby {
                 follower.poll().await
             };
             let until_ms = follower.replay.as_ref().map(|_| follower.until_ms);
+            let is_final = follower.is_final;
             drop(follower);
             let error = result.as_ref().err().map(ToString::to_string);
             if error.is_some() && error != self.progress().error {
                 warn!(error, "the standby cannot follow the archive; retrying");
             }
-            *self.progress.lock() = StandbyProgress { until_ms, error };
+            self.progress.lock().update(until_ms, is_final, error);
             if !matches!(result, Ok(true)) {
                 // Backs off in proportion to a download that was in vain.
                 let wasted = if until_ms.is_none() { env::now() - began } else { Duration::ZERO };
@@ -215,4 +255,26 @@ fn paused(definition: &str) -> String {
 fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     std::fs::File::open(to.parent().unwrap_or(to))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_standby_is_stale_if_its_state_is_old_or_has_stopped_advancing() {
+        let mut progress = StandbyProgress::default();
+        assert_eq!(progress.staleness(), None);
+        progress.update(Some(env::wall_ms() - 3_600_000), false, None);
+        assert!(progress.staleness().is_some());
+
+        // The cluster's clock is ahead, so the date never looks old.
+        let ahead_ms = env::wall_ms() + 3_600_000;
+        progress.update(Some(ahead_ms), false, None);
+        for is_stale in [false, true] {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            progress.update(Some(ahead_ms), false, None);
+            assert_eq!(progress.staleness().is_some(), is_stale);
+        }
+    }
 }

@@ -16,8 +16,8 @@ type Entry = Family<ArchiveStatus>;
 pub(super) const FAMILIES: &[Entry] = &[
     Entry::gauge(
         "rookery_archive_failing",
-        "1 while the cluster cannot archive, or this standby cannot follow",
-        |it, to| to.set(it.error.is_some()),
+        "1 while the cluster cannot archive, or this standby cannot follow or is stale",
+        |it, to| to.set(it.error.is_some() || it.stale.is_some()),
     ),
     Entry::gauge("rookery_archive_gap", "1 for a day after a gap was found in the archive", |it, to| {
         to.set(it.gap.is_some())
