@@ -11,7 +11,7 @@ use cluster::peer::{CheckCapacity, NotAdmitted};
 use cluster::raft::Completeness;
 use state::{FrozenBacklogs, NodeId};
 
-use crate::disk::backlog_budget;
+use crate::disk::default_budget;
 use crate::volume::Volume;
 
 /// How long a member that has just joined may take to receive the cluster's state.
@@ -20,10 +20,19 @@ const MIB: u64 = 1 << 20;
 /// The least that the reserve, the store's headroom and the Raft log take.
 const OVERHEAD_BYTES: u64 = 64 * MIB;
 
-/// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space. Blocks.
-pub(crate) fn measure(dir: &Path, configured_bytes: u64) -> io::Result<u64> {
-    let usable_bytes = Volume::of(dir)?.free_bytes.saturating_sub(OVERHEAD_BYTES);
-    Ok(backlog_budget(dir, configured_bytes, 0, None)?.min(usable_bytes))
+/// The capacity for stored messages of a node that has none yet, in bytes. A budget may exceed the free space.
+/// `standby_bytes`: the node's copy of the messages as a standby, which the real store replaces. Blocks.
+pub(crate) fn measure(dir: &Path, configured_bytes: u64, standby_bytes: u64) -> io::Result<u64> {
+    Ok(of_volume(Volume::of(dir)?, configured_bytes, standby_bytes))
+}
+
+fn of_volume(volume: Volume, configured_bytes: u64, standby_bytes: u64) -> u64 {
+    let free_bytes = volume.free_bytes + standby_bytes;
+    let budget_bytes = match configured_bytes {
+        0 => default_budget(volume.bytes, free_bytes, 0),
+        configured_bytes => configured_bytes,
+    };
+    budget_bytes.min(free_bytes.saturating_sub(OVERHEAD_BYTES))
 }
 
 /// [`check`], for the join service.
@@ -86,7 +95,15 @@ mod tests {
     #[test]
     fn a_budget_counts_only_up_to_the_free_space() {
         let dir = std::env::temp_dir();
-        assert_eq!(measure(&dir, MIB).expect("a volume"), MIB);
-        assert!(measure(&dir, 1 << 50).expect("a volume") < 1 << 50);
+        assert_eq!(measure(&dir, MIB, 0).expect("a volume"), MIB);
+        assert!(measure(&dir, 1 << 50, 0).expect("a volume") < 1 << 50);
+    }
+
+    #[test]
+    fn a_standby_with_a_full_budget_has_room_for_the_same_messages() {
+        let half_bytes = 5_000 * MIB;
+        let volume = Volume { bytes: 2 * half_bytes, free_bytes: half_bytes };
+        assert!(!fits(of_volume(volume, 0, 0), half_bytes, half_bytes));
+        assert!(fits(of_volume(volume, 0, half_bytes), half_bytes, half_bytes));
     }
 }

@@ -153,7 +153,7 @@ fn covering(budget_bytes: u64, stored_bytes: u64) -> u64 {
     if is_well_above(stored_bytes, budget_bytes) { stored_bytes + stored_bytes / 16 } else { budget_bytes }
 }
 
-fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
+pub(crate) fn default_budget(volume_bytes: u64, free_bytes: u64, stored_bytes: u64) -> u64 {
     // A start on a full disk must not make the node drop what it has.
     let least = share_of(volume_bytes).min(stored_bytes + BUDGET_HEADROOM);
     affordable_budget(volume_bytes, free_bytes, stored_bytes).max(least)

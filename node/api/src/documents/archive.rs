@@ -43,7 +43,7 @@ pub struct ArchiveRestoreRequest {
     /// Take the archive over, which retires its cluster. Otherwise that cluster is unaffected, and flows start paused.
     #[serde(default)]
     pub promote: bool,
-    /// Settle for what precedes a gap, or for what a standby has if the archive is unavailable.
+    /// Settle for what precedes a gap, for what a standby has if the archive is unavailable, or for a minority of its seeds.
     #[serde(default)]
     pub force: bool,
 }

@@ -117,7 +117,8 @@ pub async fn restore(
     run_to_completion(async move {
         let restoring = async {
             let (restored, result) = oneshot::channel();
-            let restore = Restore { standby: configured(&node)?.clone(), options, restored };
+            let restore =
+                Restore { standby: configured(&node)?.clone(), options, restored, warnings: Vec::new() };
             form(&node, Some(RestoreSource::Archive(restore))).await?;
             let Restored { until_ms, is_lossless, warnings } =
                 result.await.map_err(|_| ApiError::new(ErrorKind::Internal, "the restore has no result"))?;

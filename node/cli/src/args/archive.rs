@@ -38,7 +38,7 @@ pub struct RestoreArgs {
     /// The moment to restore, as RFC 3339 or Unix time. Defaults to the end of the archive.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub until: Option<u64>,
-    /// Settle for what precedes a gap, or for what a standby has if the archive is unavailable.
+    /// Settle for what precedes a gap, for what a standby has if the archive is unavailable, or for a minority of its seeds.
     #[arg(long)]
     pub force: bool,
 }

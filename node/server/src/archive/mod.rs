@@ -4,10 +4,12 @@
 //! archiver  the leader's tasks;  shipper: uploads the log;  base: streams a backup to and from the archive
 //! replay    applies archived entries outside Raft;  follower: fetches them
 //! standby   keeps a follower current, and turns it into the first state of a cluster
+//! failover  whether a standby could take over now
 //! ```
 
 mod archiver;
 mod base;
+mod failover;
 mod follower;
 mod replay;
 mod shipper;
@@ -23,6 +25,7 @@ use time::format_description::well_known::Rfc3339;
 use util::env;
 
 pub use self::archiver::{check_restorable, is_handed_over, run};
+pub use self::failover::{FailoverMonitor, NodeHealth, StandbyHealth};
 pub use self::replay::Replay;
 pub use self::standby::{Restore, RestoreOptions, Restored, Standby, StandbyProgress};
 use crate::StartError;

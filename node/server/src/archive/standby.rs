@@ -16,11 +16,13 @@ use tracing::{info, warn};
 use util::env::{self, Instant};
 
 use super::follower::Follower;
-use super::{Replay, shown_date};
-use crate::Node;
+use super::{FailoverMonitor, Replay, shown_date};
 use crate::restore::check_budget;
+use crate::{Node, formation};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a joining node waits for the follower, which may be loading a base.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Only a listing tells a deleted segment from one that is yet to come, and it costs as much as a dozen reads.
 const POLLS_PER_LISTING: u32 = 30;
@@ -75,6 +77,7 @@ pub struct Standby {
     archive: Archive,
     follower: tokio::sync::Mutex<Follower>,
     progress: Mutex<StandbyProgress>,
+    failover: FailoverMonitor,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +85,8 @@ pub struct RestoreOptions {
     pub until_ms: Option<u64>,
     /// Takes the archive over, which retires its cluster. Otherwise it is a drill, and flows are paused.
     pub promotes: bool,
-    /// Settles for what precedes a gap, or for what was replayed before the archive became unavailable.
+    /// Settles for what precedes a gap, for what was replayed before the archive became unavailable, or for a
+    /// minority of the standby's seeds.
     pub force: bool,
 }
 
@@ -101,6 +105,7 @@ impl Standby {
             follower: Follower::new(archive.clone(), dir).into(),
             archive,
             progress: Mutex::default(),
+            failover: FailoverMonitor::default(),
         })
     }
 
@@ -112,6 +117,23 @@ impl Standby {
         self.progress.lock().clone()
     }
 
+    pub fn failover(&self) -> &FailoverMonitor {
+        &self.failover
+    }
+
+    /// Waits for the follower's current round. `None`: no base is loaded.
+    pub(super) async fn inspect_replay<T>(&self, inspect: fn(&Replay) -> T) -> Option<T> {
+        self.follower.lock().await.replay.as_ref().map(inspect)
+    }
+
+    /// Frees the replay's memory and disk before the node, as a member, measures its budgets.
+    pub(crate) async fn discard_replay(&self) {
+        if let Ok(mut follower) = tokio::time::timeout(DISCARD_TIMEOUT, self.follower.lock()).await {
+            // `follow` repeats it, and logs a failure.
+            let _ = follower.clear().await;
+        }
+    }
+
     /// Follows the archive while the node is a standby, and then deletes what is left of that.
     pub(crate) async fn follow(self: Arc<Self>, node: Arc<Node>) {
         let mut polls = 0;
@@ -119,7 +141,9 @@ impl Standby {
             let mut follower = self.follower.lock().await;
             let began = env::now();
             polls = (polls + 1) % POLLS_PER_LISTING;
-            let result = if node.formation.is_forming() {
+            // A node that was down during the promotion joins without loading a base first.
+            let may_join = node.config().cluster.expect > 0 && node.formation.survey().is_none();
+            let result = if may_join || node.formation.is_forming() {
                 Ok(false)
             } else if follower.replay.is_none() || polls == 0 || self.progress().error.is_some() {
                 follower.catch_up(None).await.map(|()| false)
@@ -151,12 +175,43 @@ pub struct Restore {
     pub standby: Arc<Standby>,
     pub options: RestoreOptions,
     pub restored: oneshot::Sender<Restored>,
+    /// What `force` has overridden so far.
+    pub warnings: Vec<String>,
 }
 
 impl Restore {
+    /// Checks that this node may found the cluster of its standby. The caller holds the [`crate::Bootstrap`], so a seed
+    /// that attempts the same concurrently gets an objection.
+    ///
+    /// # Errors
+    /// The reason, for the operator.
+    pub async fn check_seeds(&mut self, node: &Arc<Node>) -> std::result::Result<(), String> {
+        let is_seed =
+            node.config().cluster.seeds.iter().any(|seed| seed.to_string() == node.info().peer_addr);
+        if !is_seed {
+            return Err("the other nodes would not find this one; use one of cluster.seeds".to_owned());
+        }
+        let survey = formation::survey_seeds(node).await.map_err(|error| error.to_string())?;
+        if let Some(objection) = &survey.objection {
+            return Err(objection.clone());
+        }
+        // This also publishes that the node is forming a cluster.
+        self.standby.failover.refresh().await;
+        match self.standby.failover.missing_seeds(node, &survey) {
+            None => Ok(()),
+            Some(why) if self.options.force => {
+                self.warnings.push(format!("this node {why}"));
+                Ok(())
+            }
+            Some(why) => Err(format!(
+                "this node {why}; --force continues, if you are sure that no other seed serves a cluster"
+            )),
+        }
+    }
+
     /// Returns the first state of the new cluster and its ancestor, and moves its messages to `dir`.
     pub(crate) async fn run(self, dir: PathBuf, budget_bytes: u64) -> Result<(State, Option<ClusterId>)> {
-        let (RestoreOptions { until_ms, promotes, .. }, mut warnings) = (self.options, Vec::new());
+        let (RestoreOptions { until_ms, promotes, .. }, mut warnings) = (self.options, self.warnings.clone());
         let mut follower = self.standby.follower.lock().await;
         let caught_up = follower.catch_up(until_ms).await;
         // Only at the end of the archive: a successor may have continued after the handover.

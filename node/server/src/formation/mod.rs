@@ -14,8 +14,9 @@ use util::env;
 use super::error::StartError;
 
 pub(super) use receive::receive;
-pub(super) use search::start_search;
 pub use search::why_not_restore;
+pub(super) use search::{start_search, survey_seeds};
+pub(crate) use step::SeedSurvey;
 
 /// The progress of a node that is not in a cluster yet.
 #[derive(Default)]
@@ -25,6 +26,7 @@ pub(crate) struct Formation {
     /// While this is true, connections from other nodes wait.
     pub peers_paused: watch::Sender<bool>,
     waits_for: Mutex<Option<String>>,
+    survey: Mutex<Option<SeedSurvey>>,
     /// The task that answers at the peer port during the search.
     answering: Mutex<Option<JoinHandle<()>>>,
 }
@@ -38,6 +40,11 @@ impl Formation {
     /// What the search waits for, for people; `None`: there is no search.
     pub(crate) fn waits_for(&self) -> Option<String> {
         self.waits_for.lock().clone()
+    }
+
+    /// The last answers of the seeds. `None`: there is no search, or it has only found a cluster to join so far.
+    pub(crate) fn survey(&self) -> Option<SeedSurvey> {
+        self.survey.lock().clone()
     }
 
     /// Sets what the search waits for. `false`: that has not changed.

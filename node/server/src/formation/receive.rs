@@ -21,6 +21,9 @@ pub(in super::super) fn receive(member: &Arc<Member>) -> Receive {
 async fn answer(member: Weak<Member>, sought: Sought) -> Found {
     let Some(member) = member.upgrade() else { return Found::Refused("is stopping".to_owned()) };
     let admitted = async {
+        if member.is_retired() {
+            return Err(crate::archive::RETIRED.to_owned());
+        }
         // The join checks this too, but by then the member with the same name would have been removed.
         if let Some(capacity_bytes) = sought.capacity_bytes {
             let checked = capacity::check(&member.broker, member.id(), capacity_bytes).await;

@@ -13,7 +13,7 @@ use tracing::{debug, error, info};
 use util::env;
 
 use super::join_secret;
-use super::step::{self, Answer, Step};
+use super::step::{self, Answer, SeedSurvey, Step};
 use crate::error::StartError;
 use crate::node::{Bootstrap, Ended, Node};
 
@@ -39,11 +39,20 @@ pub(crate) async fn start_search(node: &Arc<Node>) -> Result<(), StartError> {
 /// # Errors
 /// The join secret cannot be read.
 pub async fn why_not_restore(node: &Arc<Node>) -> Result<Option<String>, StartError> {
-    Ok(match Search::new(node).await?.ask_seeds().await? {
+    let search = Search::new(node).await?;
+    Ok(match search.step(&search.ask_seeds().await?) {
         Step::Found => None,
         Step::Join(_) => Some("joining the existing cluster of a seed".to_owned()),
         Step::Wait(why) => Some(why),
     })
+}
+
+/// Asks the seeds now.
+///
+/// # Errors
+/// The join secret cannot be read.
+pub(crate) async fn survey_seeds(node: &Arc<Node>) -> Result<SeedSurvey, StartError> {
+    Ok(SeedSurvey::new(&Search::new(node).await?.ask_seeds().await?))
 }
 
 struct Search {
@@ -93,9 +102,16 @@ impl Search {
             };
             answering?;
         }
-        match self.ask_seeds().await? {
+        let answers = self.ask_seeds().await?;
+        let step = self.step(&answers);
+        let survey = SeedSurvey::new(&answers);
+        let is_promotable = self.node.is_standby() && survey.has_quorum() && survey.objection.is_none();
+        if !matches!(step, Step::Join(_)) || self.node.formation.survey().is_some() {
+            *self.node.formation.survey.lock() = Some(survey);
+        }
+        match step {
             Step::Join(token) => Bootstrap::lock(&self.node).await?.join(&token).await.map(|()| None),
-            Step::Found if self.node.is_standby() => {
+            Step::Found | Step::Wait(_) if is_promotable => {
                 Ok(Some("waiting for `rookery archive promote`".to_owned()))
             }
             Step::Found if self.node.config().cluster.wait_for_restore => {
@@ -106,11 +122,16 @@ impl Search {
         }
     }
 
-    async fn ask_seeds(&self) -> Result<Step, StartError> {
-        let me = self.node.as_peer();
+    fn step(&self, answers: &[(String, Answer)]) -> Step {
+        let is_first = seeds(&self.node).first() == Some(&self.node.info().peer_addr);
+        step::next(answers, is_first, self.node.config().cluster.expect as usize)
+    }
+
+    /// The answer of each seed, in the order of the configuration.
+    async fn ask_seeds(&self) -> Result<Vec<(String, Answer)>, StartError> {
         let seeds = seeds(&self.node);
         let capacity_bytes = Some(self.node.capacity_bytes().await?);
-        let asked = Sought { seeker: me.clone(), seeds: seeds.clone(), capacity_bytes };
+        let asked = Sought { seeker: self.node.as_peer(), seeds: seeds.clone(), capacity_bytes };
         let answers = seeds.iter().map(|seed| {
             let (secret, asked, seed) = (self.secret.clone(), asked.clone(), seed.clone());
             let asking = env::spawn_on(self.node.runtime(), async move {
@@ -121,11 +142,7 @@ impl Search {
         });
         let answers: Vec<_> = futures::future::join_all(answers).await.into_iter().flatten().collect();
         debug!(?answers, "queried the seeds");
-        Ok(step::next(
-            &answers,
-            seeds.first() == Some(&me.peer_addr),
-            self.node.config().cluster.expect as usize,
-        ))
+        Ok(answers)
     }
 
     /// While this node searches for a cluster, its peer port answers only other nodes that search. Its certificate is

@@ -10,8 +10,10 @@ pub(super) enum Answer {
     Alone,
     /// It is in a cluster, which this node can join with the token.
     Cluster(JoinToken),
-    /// There is no usable answer. The reason continues a sentence that begins with the seed's address.
+    /// It may be in a cluster, or is misconfigured. The reason continues a sentence that begins with the seed's address.
     Unclear(String),
+    /// No node with the join secret has answered. The reason has the same form.
+    Unreachable(String),
 }
 
 impl Answer {
@@ -32,7 +34,7 @@ impl Answer {
             Ok((_, Found::Alone)) => Self::Alone,
             Ok((_, Found::Cluster(token))) => Self::Cluster(token),
             Ok((_, Found::Refused(why))) => Self::Unclear(why),
-            Err(error) => Self::Unclear(error.to_string()),
+            Err(error) => Self::Unreachable(error.to_string()),
         }
     }
 }
@@ -61,7 +63,7 @@ pub(super) fn next(seeds: &[(String, Answer)], is_first: bool, expected: usize) 
     let unclear: Vec<String> = seeds
         .iter()
         .filter_map(|(seed, answer)| match answer {
-            Answer::Unclear(why) => Some(format!("{seed} {why}")),
+            Answer::Unclear(why) | Answer::Unreachable(why) => Some(format!("{seed} {why}")),
             _ => None,
         })
         .collect();
@@ -85,6 +87,41 @@ pub(super) fn next(seeds: &[(String, Answer)], is_first: bool, expected: usize) 
     }
 }
 
+/// What the answers of the seeds mean for a standby. A standby never founds a cluster by itself, so a majority suffices
+/// where [`next`] needs all: a seed that returns can only join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SeedSurvey {
+    seeds: usize,
+    /// The address of each seed that has not answered, and the reason.
+    pub unreachable: Vec<(String, String)>,
+    /// A seed has answered that it is not alone.
+    pub objection: Option<String>,
+}
+
+impl SeedSurvey {
+    pub(super) fn new(answers: &[(String, Answer)]) -> Self {
+        let mut survey = Self { seeds: answers.len(), unreachable: Vec::new(), objection: None };
+        for (seed, answer) in answers {
+            match answer {
+                Answer::Alone => {}
+                Answer::Cluster(_) => survey.objection = Some(format!("{seed} is in a cluster already")),
+                Answer::Unclear(why) => survey.objection = Some(format!("{seed} {why}")),
+                Answer::Unreachable(why) => survey.unreachable.push((seed.clone(), why.clone())),
+            }
+        }
+        survey
+    }
+
+    pub fn has_quorum(&self) -> bool {
+        self.seeds - self.unreachable.len() > self.seeds / 2
+    }
+
+    pub fn describe_unreachable(&self) -> String {
+        let reasons: Vec<_> = self.unreachable.iter().map(|(seed, why)| format!("{seed} {why}")).collect();
+        reasons.join("; ")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,7 +136,7 @@ mod tests {
     }
 
     fn unclear() -> Answer {
-        Answer::Unclear("does not resolve".to_owned())
+        Answer::Unreachable("does not resolve".to_owned())
     }
 
     #[test]
@@ -120,6 +157,19 @@ mod tests {
         assert_eq!(next(&two, true, 3), Step::Wait(text.to_owned()));
         assert!(matches!(next(&all[..2], true, 3), Step::Wait(_)));
         assert!(matches!(next(&[], true, 0), Step::Wait(_)));
+    }
+
+    #[test]
+    fn a_standby_needs_a_majority_of_the_seeds_and_no_objection() {
+        let survey = |second, third| {
+            let survey = SeedSurvey::new(&answered([Answer::Alone, second, third]));
+            (survey.has_quorum(), survey.objection.is_some())
+        };
+        assert_eq!(survey(Answer::Alone, unclear()), (true, false));
+        assert_eq!(survey(unclear(), unclear()), (false, false));
+        assert_eq!(survey(Answer::Alone, Answer::Cluster(token())), (true, true));
+        assert_eq!(survey(Answer::Unclear("is joining a cluster".to_owned()), Answer::Alone), (true, true));
+        assert!(!SeedSurvey::new(&answered([Answer::Alone, Answer::Alone, unclear()])[1..]).has_quorum());
     }
 
     /// Whichever seed asks, and whatever the others answer.

@@ -10,6 +10,7 @@ use util::{env, text};
 
 use super::Node;
 use super::alone::Replacement;
+use crate::archive::FailoverMonitor;
 use crate::error::StartError;
 use crate::member::Member;
 use crate::restore::RestoreSource;
@@ -25,6 +26,7 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn resume(node: &Arc<Node>) -> Result<(), StartError> {
     if let Some(standby) = node.standby() {
         env::spawn(standby.clone().follow(node.clone()));
+        env::spawn(FailoverMonitor::run(standby.clone(), node.clone()));
     }
     if let Some(cluster) = node.identity.cluster_id() {
         let keyring = saved_keyring(node, ClusterId(cluster))?;
@@ -93,7 +95,8 @@ impl Node {
     /// The capacity for stored messages that this node reports when it joins a cluster.
     pub(crate) async fn capacity_bytes(&self) -> Result<u64, StartError> {
         let (dir, configured_bytes) = (self.dir.clone(), self.config().limits.max_backlog_bytes);
-        env::blocking(move || capacity::measure(dir.root(), configured_bytes))
+        let standby_bytes = self.standby().map_or(0, |standby| standby.failover().store_bytes());
+        env::blocking(move || capacity::measure(dir.root(), configured_bytes, standby_bytes))
             .await
             .map_err(StartError::Runtime)
     }
@@ -160,8 +163,9 @@ impl<'a> Bootstrap<'a> {
         backup: Option<RestoreSource>,
         is_alone: bool,
     ) -> Result<(), StartError> {
-        self.node.formation.stop_answering().await;
+        // A restore can take hours. The other seeds must not take this node for dead meanwhile.
         let ancestor = self.begin_with(backup).await?;
+        self.node.formation.stop_answering().await;
         let identity = self.node.identity.clone();
         let keyring = env::blocking(move || founding::found(&identity, is_alone, ancestor)).await?;
         let member = self.node.start_member(keyring, Vec::new()).await?;
@@ -189,6 +193,9 @@ impl<'a> Bootstrap<'a> {
         self.node.formation.stop_answering().await;
         let joined =
             peer::join(token, &self.node.as_peer(), Some(capacity_bytes), &self.node.runtime).await?;
+        if let Some(standby) = self.node.standby() {
+            standby.discard_replay().await;
+        }
         self.begin_with(None).await?;
         let (identity, grant) = (self.node.identity.clone(), joined.grant);
         let keyring = env::blocking(move || founding::enter(&identity, joined.cluster, grant)).await?;

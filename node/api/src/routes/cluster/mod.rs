@@ -54,9 +54,12 @@ pub async fn init(
 ///
 /// # Errors
 /// `Conflict` if the node is in a cluster already; `Invalid` if the backup is damaged or of a newer version.
-pub async fn form(node: &Arc<Node>, backup: Option<RestoreSource>) -> Result<ClusterStatus, ApiError> {
+pub async fn form(node: &Arc<Node>, mut backup: Option<RestoreSource>) -> Result<ClusterStatus, ApiError> {
     let config = node.config();
-    if config.cluster.expect > 0 && !node.is_alone() {
+    let not_now = |why: String| ApiError::new(ErrorKind::Unavailable, format!("cannot restore now: {why}"));
+    let needs_only_quorum =
+        config.cluster.expect > 0 && node.is_standby() && matches!(backup, Some(RestoreSource::Archive(_)));
+    if config.cluster.expect > 0 && !node.is_alone() && !needs_only_quorum {
         if backup.is_some() && (!config.waits_for_restore() || node.cluster_id().is_some()) {
             let message = "this node forms or joins a cluster through its seeds; to restore a backup, start all nodes \
                  with empty data directories and cluster.wait_for_restore = true";
@@ -68,10 +71,14 @@ pub async fn form(node: &Arc<Node>, backup: Option<RestoreSource>) -> Result<Clu
             return Err(ApiError::new(ErrorKind::Conflict, message));
         }
         if let Some(why) = server::why_not_restore(node).await? {
-            return Err(ApiError::new(ErrorKind::Unavailable, format!("cannot restore now: {why}")));
+            return Err(not_now(why));
         }
     }
-    if !Bootstrap::lock(node).await?.init(backup).await? {
+    let bootstrap = Bootstrap::lock(node).await?;
+    if needs_only_quorum && let Some(RestoreSource::Archive(restore)) = &mut backup {
+        restore.check_seeds(node).await.map_err(not_now)?;
+    }
+    if !bootstrap.init(backup).await? {
         return Err(ApiError::new(ErrorKind::Conflict, "this node is already in a cluster"));
     }
     wait_until_serving(&node.current()).await
