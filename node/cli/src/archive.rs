@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use api::archive::{ArchiveRestoreRequest, ArchiveRestored, ArchiveStatus};
+use api::archive::{
+    ArchiveHandedOver, ArchiveHandoverRequest, ArchiveRestoreRequest, ArchiveRestored, ArchiveStatus,
+};
 use serde_json::json;
 use server::archive::shown_date;
 use util::env;
@@ -41,17 +43,18 @@ pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure>
             };
             wait_until(&Api::new(api.api), WAIT_TIMEOUT, is_current).await?
         }
-        ArchiveCommand::Handover(ConfirmedArgs { api, yes }) => {
+        ArchiveCommand::Handover { confirmed: ConfirmedArgs { api, yes }, force } => {
             out::confirm(
                 "Hand over? This cluster disconnects all clients, and stops serving for good.",
                 yes,
             )?;
-            let status = Api::new(api.api)
+            let handed_over: ArchiveHandedOver = Api::new(api.api)
                 .with_timeout(TRANSFER_TIMEOUT)
-                .post(&format!("{PATH}/handover"), &json!({}))
+                .post(&format!("{PATH}/handover"), &ArchiveHandoverRequest { force })
                 .await?;
+            warn_of(&handed_over.warnings);
             out::say("the whole log is archived; now run `rookery archive promote` on the standby");
-            status
+            return out::show(format, &handed_over, |handed_over| describe(&handed_over.status));
         }
         ArchiveCommand::Reset(ConfirmedArgs { api, yes }) => {
             out::confirm("Delete the archived history? No earlier moment can be restored afterwards.", yes)?;
@@ -104,7 +107,7 @@ async fn restore(
     let (api, request) = (Api::new(api.api), ArchiveRestoreRequest { until_ms: until, promote, force });
     let restored: ArchiveRestored =
         api.with_timeout(TRANSFER_TIMEOUT).post(&format!("{PATH}/restore"), &request).await?;
-    restored.warnings.iter().for_each(|warning| out::say(&format!("warning: {}", out::escaped(warning))));
+    warn_of(&restored.warnings);
     out::show(format, &restored, |restored| {
         let note = match (promote, restored.lossless) {
             (false, _) => "flows are paused",
@@ -113,6 +116,12 @@ async fn restore(
         };
         format!("serving the state of {}; {note}\n", shown_date(restored.until_ms))
     })
+}
+
+fn warn_of(warnings: &[String]) {
+    for warning in warnings {
+        out::say(&format!("warning: {}", out::escaped(warning)));
+    }
 }
 
 fn describe(status: &ArchiveStatus) -> String {

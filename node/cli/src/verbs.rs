@@ -179,7 +179,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("archive status", document::<api::archive::ArchiveStatus>()),
     ("archive restore", document::<api::archive::ArchiveRestored>()),
     ("archive promote", document::<api::archive::ArchiveRestored>()),
-    ("archive handover", document::<api::archive::ArchiveStatus>()),
+    ("archive handover", document::<api::archive::ArchiveHandedOver>()),
     ("archive reset", document::<api::archive::ArchiveStatus>()),
     ("events", document::<api::events::EventList>()),
     ("alarms", document::<api::events::EventList>()),

@@ -52,9 +52,25 @@ pub struct ArchiveRestoreRequest {
 pub struct ArchiveRestored {
     /// The restored moment, as Unix time in milliseconds.
     pub until_ms: u64,
-    /// The old cluster had handed over, and its whole log was restored.
+    /// The old cluster had handed over, its whole log was restored, and its flows had nothing left in their buffers.
     pub lossless: bool,
     /// What `force` has overridden.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveHandoverRequest {
+    /// Hand over even if a member is down, or messages remain in the buffers of flows.
+    #[serde(default)]
+    pub force: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveHandedOver {
+    #[serde(flatten)]
+    pub status: ArchiveStatus,
+    /// What `force` has left behind.
+    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

@@ -1,13 +1,12 @@
-//! The archive: its status, restores, promotion, handover and reset.
+//! The archive: its status, restores, promotion and reset.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
 use broker::audit;
 use serde_json::json;
-use server::archive::{Error, Restore, RestoreOptions, Restored, Standby, check_restorable, is_handed_over};
+use server::archive::{Restore, RestoreOptions, Restored, Standby};
 use server::{Node, RestoreSource};
 use state::ArchiveCommand;
 use tokio::sync::oneshot;
@@ -27,8 +26,6 @@ const LAG_MAX_MS: u64 = 20_000;
 const SILENCE_MAX_MS: u64 = 150_000;
 /// A gap stays for the whole retention, and a new base heals it in seconds. Neither suits an alarm.
 const GAP_SHOWN_MS: u64 = 86_400_000;
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub async fn show(State(node): State<Arc<Node>>) -> Reply<ArchiveStatus> {
     Ok(Json(status(&node)))
@@ -89,13 +86,12 @@ pub fn status(node: &Node) -> ArchiveStatus {
     }
 }
 
-fn configured(node: &Node) -> Result<&Arc<Standby>, ApiError> {
+pub(super) fn configured(node: &Node) -> Result<&Arc<Standby>, ApiError> {
     node.standby()
         .ok_or_else(|| ApiError::new(ErrorKind::Conflict, "this node has no archive; set archive.url"))
 }
 
-/// Proposes a command, if the archive is current.
-async fn propose(node: &Node, command: ArchiveCommand) -> Result<(), ApiError> {
+pub(super) fn check_current(node: &Node) -> Result<(), ApiError> {
     configured(node)?;
     let ArchiveStatus { state, error, .. } = status(node);
     if state != "archiving" {
@@ -103,6 +99,12 @@ async fn propose(node: &Node, command: ArchiveCommand) -> Result<(), ApiError> {
             format!("the archive is not current ({}); see `rookery archive status`", error.unwrap_or(state));
         return Err(ApiError::new(ErrorKind::Conflict, what));
     }
+    Ok(())
+}
+
+/// Proposes a command, if the archive is current.
+pub(super) async fn propose(node: &Node, command: ArchiveCommand) -> Result<(), ApiError> {
+    check_current(node)?;
     wait_committed(member_of(node)?.broker.node.log.change_archive(command)).await
 }
 
@@ -127,61 +129,6 @@ pub async fn restore(
         audit::noted(&caller.name, "archive_restore", &request, restoring.await)
     })
     .await
-}
-
-/// Retires the cluster, and returns when its whole log is archived. Can be repeated.
-pub async fn hand_over(
-    State(node): State<Arc<Node>>,
-    Extension(caller): Extension<Caller>,
-) -> Reply<ArchiveStatus> {
-    // This can take minutes, and a caller that gives up meanwhile does not expect the cluster to stop.
-    let checked = check_handover(&node).await;
-    run_to_completion(async move {
-        let retired = async {
-            checked?;
-            retire(&node).await
-        };
-        audit::noted(&caller.name, "archive_handover", &json!({}), retired.await)
-    })
-    .await
-}
-
-async fn check_handover(node: &Node) -> Result<(), ApiError> {
-    let (archive, member) = (configured(node)?.archive(), member_of(node)?);
-    if member.is_retired() {
-        return Ok(());
-    }
-    check_restorable(&member, archive).await.map_err(|error| match error {
-        Error::Gap(what) => ApiError::new(
-            ErrorKind::Conflict,
-            format!("{what}; retry after the next verification, or run `rookery archive reset` first"),
-        ),
-        error => ApiError::new(ErrorKind::Unavailable, error.to_string()),
-    })
-}
-
-async fn retire(node: &Node) -> Result<ArchiveStatus, ApiError> {
-    let (archive, member) = (configured(node)?.archive(), member_of(node)?);
-    if !member.is_retired() {
-        // Its epoch ends with the command, which may abandon the outcome.
-        propose(node, ArchiveCommand::Retire)
-            .await
-            .or_else(|error| member.is_retired().then_some(()).ok_or(error))?;
-    }
-    let uploaded = async {
-        loop {
-            match is_handed_over(&member, archive).await {
-                Ok(true) => return Ok(status(node)),
-                Err(Error::Refused(what)) => return Err(ApiError::new(ErrorKind::Conflict, what)),
-                Ok(false) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
-            }
-        }
-    };
-    tokio::time::timeout(HANDOVER_TIMEOUT, uploaded).await.unwrap_or_else(|_| {
-        let what = "the cluster has stopped serving, but its log is not fully archived: do not promote yet. Check the \
-                    leader's log and repeat the handover, or serve again with `rookery cluster recover`";
-        Err(ApiError::new(ErrorKind::Timeout, what))
-    })
 }
 
 /// Starts to replace the archived history by a new base.

@@ -12,6 +12,7 @@ pub(super) mod events;
 pub(super) mod expiries;
 pub(super) mod flows;
 mod groups;
+mod handover;
 pub(super) mod jobs;
 mod keys;
 pub(super) mod live;
@@ -183,9 +184,9 @@ fn cluster() -> Vec<Route> {
             .at_any_level()
             .named("restoreArchive", "Restore a cluster from the archive, or promote a standby")
             .fails(&[Conflict, Timeout]),
-        post(ADMIN, "/api/v1/archive/handover", archive::hand_over)
+        post(ADMIN, "/api/v1/archive/handover", handover::hand_over)
             .named("handOver", "Stop serving for good, and archive the rest of the log for a standby")
-            .fails(&[Conflict, Timeout]),
+            .fails(&[Conflict, Unsafe, Timeout]),
         post(ADMIN, "/api/v1/archive/reset", archive::reset)
             .named("resetArchive", "Upload a new base, and delete the archived history before it")
             .fails(&[Conflict, Timeout]),

@@ -135,7 +135,7 @@ async fn set_drain(
 }
 
 /// Starts or ends the drain of a member. Returns when all nodes have applied it.
-async fn propose_drain(
+pub(super) async fn propose_drain(
     member: &Member,
     id: NodeId,
     name: &str,
@@ -201,7 +201,7 @@ async fn drain_and_remove(
     Ok(())
 }
 
-async fn wait_until_drained(
+pub(super) async fn wait_until_drained(
     member: &Member,
     id: NodeId,
     name: &str,

@@ -25,8 +25,14 @@ pub enum ArchiveCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Stop this cluster for good and archive the rest of its log, so that a promotion loses nothing.
-    Handover(ConfirmedArgs),
+    /// Stop this cluster for good and archive the rest of its log and its flow buffers, so that a promotion loses nothing.
+    Handover {
+        #[command(flatten)]
+        confirmed: ConfirmedArgs,
+        /// Hand over even if a member is down, or messages remain in the buffers of flows.
+        #[arg(long)]
+        force: bool,
+    },
     /// Upload a new base, and delete the history before it, with any purged messages.
     Reset(ConfirmedArgs),
 }

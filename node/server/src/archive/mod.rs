@@ -18,7 +18,7 @@ mod standby;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
-pub use ::archive::{Archive, Error, MemoryStore};
+pub use ::archive::{Archive, Error, HandoverId, MemoryStore};
 use config::{ArchiveConfig, ArchiveUrl};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

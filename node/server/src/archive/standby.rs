@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archive, Error, Result};
+use archive::{Archive, Error, HandoverId, Result};
 use backlog::Compaction;
 use cluster::peer::ClusterId;
 use parking_lot::Mutex;
@@ -28,6 +28,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 const POLLS_PER_LISTING: u32 = 30;
 /// An idle cluster uploads once a minute, and counts as failing when it is 20 s behind.
 const AGE_MAX_MS: u64 = 80_000;
+const UNCONFIRMED_BUFFERS: &str = "the handover has not confirmed that the buffers of flows were empty: keep the old \
+                                   nodes and their data until `rookery flow ls` shows that they are";
 
 #[derive(Clone, Debug, Default)]
 pub struct StandbyProgress {
@@ -93,7 +95,7 @@ pub struct RestoreOptions {
 #[derive(Clone, Debug)]
 pub struct Restored {
     pub until_ms: u64,
-    /// It has the whole log of a cluster that has handed over.
+    /// It has the whole log of a cluster that has handed over, and no flow buffer was left behind.
     pub is_lossless: bool,
     /// What `force` has overridden, and doubts about the restored moment.
     pub warnings: Vec<String>,
@@ -215,7 +217,7 @@ impl Restore {
         let mut follower = self.standby.follower.lock().await;
         let caught_up = follower.catch_up(until_ms).await;
         // Only at the end of the archive: a successor may have continued after the handover.
-        let is_lossless =
+        let has_whole_log =
             self.tolerate(caught_up, &follower, &mut warnings)? && until_ms.is_none() && follower.is_final;
 
         // Whatever can refuse the restore comes before the fence, which stops the old cluster.
@@ -228,13 +230,22 @@ impl Restore {
             if !self.tolerate(fenced, &follower, &mut warnings)? {
                 warnings.push("the old cluster is not fenced: stop it, and set a new archive.url".to_owned());
                 owner = None;
-            } else if until_ms.is_none() && !is_lossless {
+            } else if until_ms.is_none() && !has_whole_log {
                 let rest = follower.catch_up(None).await;
                 self.tolerate(rest, &follower, &mut warnings)?;
             }
         }
 
         warnings.extend(follower.clock_warning.take());
+        let mut is_lossless = has_whole_log;
+        let handover = follower.replay.as_ref().and_then(handover_with_flows);
+        if has_whole_log && let Some(handover) = handover {
+            is_lossless = self.standby.archive.has_receipt(&handover).await.unwrap_or(false);
+            if !is_lossless {
+                warnings.push(UNCONFIRMED_BUFFERS.to_owned());
+            }
+        }
+
         warnings.dedup();
         let restored = Restored { until_ms: follower.until_ms, is_lossless, warnings };
         info!(warnings = ?restored.warnings, "restored the archive up to {}", shown_date(restored.until_ms));
@@ -245,7 +256,7 @@ impl Restore {
         let _ = self.restored.send(restored);
         env::blocking(move || {
             // First, because wills may go to streams.
-            if !(is_lossless && promotes) {
+            if !(has_whole_log && promotes) {
                 state.skip_stream_offsets(date_ms);
             }
             if !promotes {
@@ -280,6 +291,15 @@ impl Restore {
             }
         }
     }
+}
+
+/// `None`: the retired cluster had no flows, and thus no buffers.
+fn handover_with_flows(replay: &Replay) -> Option<HandoverId> {
+    if replay.state.settings().flows(None, 1).is_empty() {
+        return None;
+    }
+    let cluster = replay.cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+    Some(HandoverId { cluster, index: replay.state.cluster().archive().requested_at })
 }
 
 fn take_replay(follower: &mut Follower) -> io::Result<Replay> {

@@ -1,8 +1,10 @@
 //! The counters of flows, asked from all nodes.
 
+use std::fmt;
 use std::sync::Arc;
 
 use flows::FlowStatus;
+use futures::future::join_all;
 use server::{Member, Node};
 use state::NodeId;
 
@@ -50,6 +52,65 @@ pub async fn waiting_on(node: &Arc<Node>, member: &Member, other: NodeId) -> Opt
         waiting += answers.pop()?.1.iter().flatten().map(|status| status.waiting).sum::<u64>();
     }
     Some(waiting)
+}
+
+/// The messages in the node-local buffers of all flows, which are neither replicated nor archived.
+pub struct Buffered {
+    /// The name of each node that has any, and their number.
+    pub nodes: Vec<(String, u64)>,
+    /// The nodes that do not answer, or do not run all flows.
+    pub unknown: Vec<String>,
+}
+
+impl Buffered {
+    /// Also asks nodes that the cluster has declared down, as all are once it has retired.
+    pub async fn count(node: &Node, member: &Member, nodes: &Names) -> Self {
+        let all = member.broker.state().settings().flows(None, usize::MAX);
+        let flows: Vec<String> = all.iter().map(|(name, _)| name.to_string()).collect();
+        let ids = nodes.ids();
+        let counts = join_all(ids.iter().map(|id| Self::count_on(node, member, *id, &flows))).await;
+        let mut buffered = Self { nodes: Vec::new(), unknown: Vec::new() };
+        for (id, count) in ids.iter().zip(counts) {
+            match count {
+                None => buffered.unknown.push(nodes.of(*id)),
+                Some(0) => {}
+                Some(count) => buffered.nodes.push((nodes.of(*id), count)),
+            }
+        }
+        buffered
+    }
+
+    async fn count_on(node: &Node, member: &Member, id: NodeId, flows: &[String]) -> Option<u64> {
+        let mut count = 0;
+        for flows in flows.chunks(FLOWS_PER_QUESTION) {
+            let statuses: Vec<Option<FlowStatus>> = if id == node.id() {
+                here(node, flows)
+            } else {
+                let question = Question::Flows { flows: flows.to_vec() };
+                serde_json::from_slice(&member.channels.inquire(id, &question).await.ok()?).ok()?
+            };
+            for status in statuses {
+                count += status?.waiting;
+            }
+        }
+        Some(count)
+    }
+
+    pub fn total(&self) -> u64 {
+        self.nodes.iter().map(|(_, count)| count).sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && self.unknown.is_empty()
+    }
+}
+
+impl fmt::Display for Buffered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counted = self.nodes.iter().map(|(name, count)| format!("{count} on {name}"));
+        let unknown = self.unknown.iter().map(|name| format!("an unknown number on {name}"));
+        write!(f, "flows still buffer messages ({})", counted.chain(unknown).collect::<Vec<_>>().join(", "))
+    }
 }
 
 /// The counters of the first flow that was asked for, on the nodes that run it.
