@@ -29,6 +29,7 @@ const WITHOUT_LEASE: &[&str] = &[
     "listEvents",
     "getCa",
     "getArchive",
+    "getFailoverReadiness",
     "listNodes",
     "getNode",
     "listListeners",

@@ -1,5 +1,7 @@
 //! `rookery archive`
 
+mod readiness;
+
 use std::time::Duration;
 
 use api::archive::{
@@ -30,6 +32,10 @@ pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure>
                 "Promote this node? The old cluster stops for good, and whatever is not restored is lost.";
             out::confirm(question, yes)?;
             return restore(args, true, format).await;
+        }
+        ArchiveCommand::Readiness { api, wait } => {
+            let timeout = if wait { readiness::WAIT_TIMEOUT } else { Duration::ZERO };
+            return readiness::run(&Api::new(api.api), timeout, format).await;
         }
         ArchiveCommand::Status { api, wait: false } => Api::new(api.api).get(PATH).await?,
         ArchiveCommand::Status { api, wait: true } => {

@@ -177,6 +177,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("backup ls", document::<Vec<backup::listing::Listed>>()),
     ("backup copy", document::<backup::copy::Copied>()),
     ("archive status", document::<api::archive::ArchiveStatus>()),
+    ("archive readiness", document::<api::archive::FailoverReadiness>()),
     ("archive restore", document::<api::archive::ArchiveRestored>()),
     ("archive promote", document::<api::archive::ArchiveRestored>()),
     ("archive handover", document::<api::archive::ArchiveHandedOver>()),

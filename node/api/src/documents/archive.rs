@@ -28,6 +28,35 @@ pub struct ArchiveStatus {
     pub resetting: bool,
 }
 
+/// Whether a standby could take over now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailoverReadiness {
+    /// `ready`, `degraded` (only a majority of the standby's nodes is ready) or `not_ready`.
+    pub state: String,
+    /// The archive is current, and a majority of the standby's nodes could be promoted.
+    pub ready: bool,
+    /// What a failover would lose. On a standby, the age of its state. `null`: unknown.
+    pub lag_ms: Option<u64>,
+    /// Everything that keeps the state from being `ready`.
+    pub problems: Vec<String>,
+    /// The seeds of the standby. If several standbys follow the archive, those of the best one.
+    pub standby_nodes: Vec<StandbyNode>,
+    /// Messages in the node-local buffers of flows, which only a handover carries over. `null`: unknown.
+    pub buffered_flow_messages: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StandbyNode {
+    /// The node's name, or its peer address if it has never reported.
+    pub name: String,
+    /// The node could be promoted.
+    pub ready: bool,
+    /// When the node last reported, as Unix time in milliseconds.
+    pub reported_at_ms: Option<u64>,
+    /// The moment up to which it had replayed the archive then, as Unix time in milliseconds.
+    pub until_ms: Option<u64>,
+}
+
 /// Its bounds are Unix time in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchivePeriod {

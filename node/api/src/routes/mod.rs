@@ -10,6 +10,7 @@ mod dead_letters;
 mod delayed;
 pub(super) mod events;
 pub(super) mod expiries;
+mod failover;
 pub(super) mod flows;
 mod groups;
 mod handover;
@@ -180,6 +181,10 @@ fn cluster() -> Vec<Route> {
             "getArchive",
             "Get the restorable period, the lag and the last verification of the archive",
         ),
+        get(VIEWER, "/api/v1/archive/readiness", failover::show)
+            .at_any_level()
+            .named("getFailoverReadiness", "Check whether a standby could take over now")
+            .fails(&[Conflict]),
         post(ADMIN, "/api/v1/archive/restore", archive::restore)
             .at_any_level()
             .named("restoreArchive", "Restore a cluster from the archive, or promote a standby")

@@ -221,6 +221,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("drainNode", "/api/v1/nodes/@self/drain", none.clone(), 200, r#""for_good":false"#),
         ("undrainNode", "/api/v1/nodes/@self/undrain", none.clone(), 200, r#""draining":null"#),
         ("getArchive", "/api/v1/archive", none.clone(), 200, r#""state":"disabled""#),
+        ("getFailoverReadiness", "/api/v1/archive/readiness", none.clone(), 409, "archive.url"),
         ("restoreArchive", "/api/v1/archive/restore", json!({}), 409, "archive.url"),
         ("handOver", "/api/v1/archive/handover", none.clone(), 409, "archive.url"),
         ("resetArchive", "/api/v1/archive/reset", none.clone(), 409, "archive.url"),

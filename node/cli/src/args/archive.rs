@@ -14,6 +14,14 @@ pub enum ArchiveCommand {
         #[arg(long)]
         wait: bool,
     },
+    /// Check whether a standby could take over now, in either region. Exits with 4 if not.
+    Readiness {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// Wait up to a minute until there is no problem.
+        #[arg(long)]
+        wait: bool,
+    },
     /// Restore the archive on an empty node, with flows paused. The archived cluster is unaffected.
     #[command(after_long_help = "Example:\n  rookery archive restore --until 2027-01-15T08:00:00Z")]
     Restore(RestoreArgs),

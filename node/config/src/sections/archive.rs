@@ -24,6 +24,8 @@ section! {
         /// Follow the archive instead of forming a cluster, until `rookery archive promote` or `rookery archive restore`.
         /// It has no effect on a member of a cluster.
         standby: bool = false;
+        /// Raise the alarm failover_not_ready even if no standby has reported to the archive in the last day.
+        require_standby: bool = false;
         /// URL of an S3-compatible server. Empty: Amazon S3.
         endpoint: Option<Url> = None;
         /// The bucket's region.

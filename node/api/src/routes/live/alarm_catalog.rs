@@ -255,8 +255,20 @@ const KINDS: &[Kind] = &[
     shared(
         "archive_failing",
         Critical,
-        "Requests to the archive fail, or it is more than 20 s behind.",
+        "Requests to the archive fail, it is more than 20 s behind, or a standby's state is over 80 s old.",
         "how-to/disaster-recovery.md#alarms",
+    ),
+    shared(
+        "failover_not_ready",
+        Critical,
+        "The archive is not current, or no majority of the standby's nodes could be promoted.",
+        "how-to/disaster-recovery.md#failover-readiness",
+    ),
+    shared(
+        "failover_degraded",
+        Warning,
+        "A standby node could not be promoted, but a majority of them could.",
+        "how-to/disaster-recovery.md#failover-readiness",
     ),
     shared(
         "archive_gap",

@@ -4,7 +4,8 @@ use super::alarm_catalog;
 use crate::live::Alarm;
 
 /// Codes of alarms, and of the alarm that explains them while it is active.
-const CONSEQUENCES: [(&str, &str); 4] = [
+const CONSEQUENCES: [(&str, &str); 5] = [
+    ("failover_not_ready", "archive_failing"),
     ("quorum_at_risk", "node_down"),
     ("node_down", "no_quorum"),
     ("no_lease", "no_quorum"),

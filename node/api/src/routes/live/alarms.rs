@@ -106,6 +106,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(flows(node));
     alarms.extend(tenants(member));
     alarms.extend(archive(node));
+    alarms.extend(failover(node));
     if !node.configuration().last_read().1 {
         let name = &node.info().name;
         let text = format!("the last configuration reload on {name} failed");
@@ -113,6 +114,34 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
         alarms.push(warning("config_refused", text, help));
     }
     alarms.into_iter().map(|alarm| alarm.on(&node.info().name)).collect()
+}
+
+/// The alarms of a standby node, which is in no cluster.
+pub fn of_standby(node: &Node) -> Vec<Alarm> {
+    let status = crate::routes::archive::status(node);
+    let failing = status.error.or(status.stale).map(|why| {
+        let help =
+            "a promotion would lack recent changes: check the primary cluster, the bucket and archive.*";
+        critical("archive_failing", format!("the standby does not follow its cluster: {why}"), help)
+    });
+    failing.into_iter().chain(failover(node)).map(|alarm| alarm.on(&node.info().name)).collect()
+}
+
+fn failover(node: &Node) -> Option<Alarm> {
+    node.standby()?;
+    let readiness = crate::routes::failover::readiness(node);
+    let expects_standby = !readiness.standby_nodes.is_empty() || node.config().archive.require_standby;
+    let is_retired = node.member().is_some_and(|member| member.is_retired());
+    if !expects_standby || is_retired || readiness.problems.is_empty() {
+        return None;
+    }
+    let problems = readiness.problems.join("; ");
+    let help = "see `rookery archive readiness`, in both regions";
+    Some(if readiness.ready {
+        warning("failover_degraded", format!("the standby is degraded: {problems}"), help)
+    } else {
+        critical("failover_not_ready", format!("not ready to fail over: {problems}"), help)
+    })
 }
 
 fn tenants(member: &Member) -> impl Iterator<Item = Alarm> {

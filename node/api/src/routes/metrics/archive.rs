@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::family::{Family, Series};
-use crate::archive::ArchiveStatus;
+use crate::archive::{ArchiveStatus, FailoverReadiness};
 
 fn seconds(to: &mut Series, ms: Option<u64>) {
     if let Some(ms) = ms {
@@ -43,4 +43,24 @@ pub(super) const FAMILIES: &[Entry] = &[
         |it, to| seconds(to, it.verified_at_ms),
     ),
     Entry::gauge("rookery_archive_bytes", "Approximate size of the archive", |it, to| to.set(it.bytes)),
+];
+
+type FailoverEntry = Family<FailoverReadiness>;
+
+pub(super) const FAILOVER_FAMILIES: &[FailoverEntry] = &[
+    FailoverEntry::gauge(
+        "rookery_archive_failover_ready",
+        "1 while the archive is current, and a majority of a standby's nodes could be promoted",
+        |it, to| to.set(it.ready),
+    ),
+    FailoverEntry::gauge(
+        "rookery_archive_standby_nodes",
+        "Nodes of the standby; 0 if none has reported to the archive in the last day",
+        |it, to| to.set(it.standby_nodes.len() as u64),
+    ),
+    FailoverEntry::gauge(
+        "rookery_archive_standby_nodes_ready",
+        "Nodes of the standby that could be promoted",
+        |it, to| to.set(it.standby_nodes.iter().filter(|node| node.ready).count() as u64),
+    ),
 ];

@@ -53,6 +53,7 @@ fn text(node: &Node, workers: WorkerCounts) -> String {
     families.extend(Family::read_all(flows::FAMILIES, &Flows::of(node)));
     if node.standby().is_some() {
         families.extend(Family::read_all(archive::FAMILIES, &super::archive::status(node)));
+        families.extend(Family::read_all(archive::FAILOVER_FAMILIES, &super::failover::readiness(node)));
     }
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot encode the metrics");

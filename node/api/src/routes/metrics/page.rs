@@ -25,6 +25,7 @@ fn page() -> String {
     section(&mut page, "Clients and messages", clients::FAMILIES);
     section(&mut page, "Cluster and state", cluster::FAMILIES);
     section(&mut page, "Archive", archive::FAMILIES);
+    section(&mut page, "Failover", archive::FAILOVER_FAMILIES);
     section(&mut page, "Streams", streams::FAMILIES);
     section(&mut page, "Work queues", queues::FAMILIES);
     section(&mut page, "Tenants and quotas", tenants::FAMILIES);

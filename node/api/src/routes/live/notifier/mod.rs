@@ -15,9 +15,10 @@ use state::NodeId;
 use util::env;
 
 use self::ledger::{Debouncer, Ledger, Notification};
-use super::look;
 use super::track::Track;
+use super::{alarm_grouping, alarms, look};
 use crate::inquiry::{Question, ask};
+use crate::live::Live;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKOFF_MIN_MS: u64 = 2_000;
@@ -60,9 +61,17 @@ impl Notifier {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let Some(node) = node.upgrade().filter(|node| !node.lifecycle().is_stopping()) else { return };
+            if node.is_standby() {
+                // Its nodes elect no leader, so each sends its own alarms.
+                let alarms = alarm_grouping::group(alarms::of_standby(&node));
+                let live = Live { at_ms: env::wall_ms(), alarms, ..Live::default() };
+                self.notify(&node, &live, &mut sender).await;
+                continue;
+            }
             let Some(member) = node.member() else { continue };
             if self.sync(&node, &member).await {
-                self.notify(&node, &member, &mut sender).await;
+                let live = look(&node, &member, &mut sender.tracks).await;
+                self.notify(&node, &live, &mut sender).await;
             } else {
                 sender = Sender::default();
             }
@@ -86,9 +95,8 @@ impl Notifier {
         is_sender
     }
 
-    async fn notify(&self, node: &Arc<Node>, member: &Arc<Member>, sender: &mut Sender) {
-        let live = look(node, member, &mut sender.tracks).await;
-        let changes = self.ledger.lock().changes(&live);
+    async fn notify(&self, node: &Node, live: &Live, sender: &mut Sender) {
+        let changes = self.ledger.lock().changes(live);
         let due = sender.debouncer.due(changes, env::boot_ms());
         if due.is_empty() || env::boot_ms() < sender.retry_at_ms {
             return;
