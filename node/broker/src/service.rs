@@ -115,6 +115,12 @@ impl Service for Front {
         self.broker.publisher.receive(request, expiry_s, || self.access().denied())
     }
 
+    fn is_restored_publish(&self, conn: &Conn, publication: &Publication<'_>, packet_id: u16) -> bool {
+        let Publication { topic, payload, .. } = *publication;
+        conn.is_persistent()
+            && self.broker.state().sessions().had_received(conn.client(), packet_id, topic, payload)
+    }
+
     fn fan_out(&self, topic: &str) -> usize {
         let replicated = self.broker.state().routing().fan_out(topic);
         replicated + self.broker.dispatcher.fan_out(topic)

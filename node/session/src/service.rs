@@ -175,6 +175,11 @@ pub trait Service: Send + Sync + 'static {
         packet_id: u16,
     ) -> usize;
 
+    /// Whether a QoS 2 PUBLISH with DUP repeats one that the cluster has from before a restore.
+    fn is_restored_publish(&self, _conn: &Conn, _publication: &Publication<'_>, _packet_id: u16) -> bool {
+        false
+    }
+
     /// What a publish to `topic` would cost, in deliveries.
     fn fan_out(&self, _topic: &str) -> usize {
         0

@@ -237,6 +237,7 @@ pub enum Command {
     },
     /// Replaces the limits of the [state credit](crate::StateCredit).
     Credit(crate::CreditLimits),
+    Identity(crate::IdentityCommand),
 }
 
 impl Command {
@@ -244,6 +245,7 @@ impl Command {
     pub fn is_housekeeping(&self) -> bool {
         match self {
             Self::Sweep { clients, routes } => clients.is_empty() && routes.is_empty(),
+            Self::Identity(command) => command.is_housekeeping(),
             Self::Tick { .. }
             | Self::Clock { .. }
             | Self::ClockReport(_)

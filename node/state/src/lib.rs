@@ -104,6 +104,7 @@ pub use cluster::clock::ClockReport;
 pub use cluster::credentials::ApiCredential;
 pub use cluster::credit::{CreditLimits, StateCredit};
 pub use cluster::drain::Drain;
+pub use cluster::identity::{ArchivePosition, ClusterIdentity, ClusterRole, IdentityCommand};
 pub use cluster::nodes::{NodeInfo, NodeStatus};
 pub use cluster::over_share::OverShare;
 pub use cluster::pressure::Pressure;
@@ -133,6 +134,7 @@ pub use listing::{
 pub use machine::State;
 pub use machine::applying::Applying;
 pub use machine::holdings::Counts;
+pub use machine::restore::Succession;
 pub use machine::tenant_registry::TenantItem;
 pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,

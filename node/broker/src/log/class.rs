@@ -79,6 +79,7 @@ impl Traits {
             | Command::Credit(_)
             | Command::OverShare(_)
             | Command::Archive(_)
+            | Command::Identity(_)
             | Command::Flush { .. }
             | Command::Flushed { .. }
             | Command::Disconnecting { .. }

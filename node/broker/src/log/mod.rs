@@ -281,7 +281,19 @@ impl Log {
     /// # Errors
     /// See [`ChangeFailed`].
     pub async fn change_archive(&self, command: state::ArchiveCommand) -> Result<(), ChangeFailed> {
-        match self.submit_and_wait(Sponsor::Node, Command::Archive(command)).await?.outcome {
+        self.change_as_node(Command::Archive(command)).await
+    }
+
+    /// Completes when the command is applied here.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn change_identity(&self, command: state::IdentityCommand) -> Result<(), ChangeFailed> {
+        self.change_as_node(Command::Identity(command)).await
+    }
+
+    async fn change_as_node(&self, command: Command) -> Result<(), ChangeFailed> {
+        match self.submit_and_wait(Sponsor::Node, command).await?.outcome {
             Outcome::Ok => Ok(()),
             Outcome::Unchanged(why) => Err(why.into()),
             _ => Err(Abandoned.into()),

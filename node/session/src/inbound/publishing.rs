@@ -88,6 +88,14 @@ impl Inbound {
             publisher: conn.client(),
         };
         let service = &conn.context().service;
+        if publish.dup
+            && publish.qos == QoS::ExactlyOnce
+            && let Some(ticket) = ticket
+            && service.is_restored_publish(conn, &publication, publish.packet_id)
+        {
+            conn.acks().acknowledge(ticket, ReasonCode::Success);
+            return Ok(());
+        }
         let made = service.publish(conn, &publication, publish.expiry_s, ticket, publish.packet_id);
         self.spend(weighted_fan_out(made, bytes.len()));
         batch.check_stall |= conn.backpressure().has_too_many_publishes();

@@ -84,7 +84,7 @@ impl DelayedHandler<'_> {
                 return self.publisher.refuse(Refusal { cause: RefusalCause::DelayedLimit(limit), owner });
             }
         }
-        self.publisher.sessions.note_received(publisher, exactly_once);
+        self.publisher.sessions.note_received(self.publisher.cluster, &delayed.message, exactly_once);
         let id = room.is_ok().then(|| self.publisher.sessions.next_incarnation(self.publisher.cx));
         if let Some(id) = id {
             self.delayed.insert(id, delayed);

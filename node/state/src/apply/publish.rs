@@ -72,7 +72,7 @@ impl PublishHandler<'_> {
         if *or_refuse && !message.retain && reach.is_refused() {
             return self.refuse(RefusalCause::QueueFull.into());
         }
-        self.sessions.note_received(message.publisher(), exactly_once);
+        self.sessions.note_received(self.cluster, message, exactly_once);
         Outcome::Published { matched: reach.queued, duplicate: false }
     }
 

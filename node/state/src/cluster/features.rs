@@ -306,6 +306,17 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// The state has the cluster's [identity](crate::ClusterIdentity).
+    pub fn has_identity(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
+    /// A session remembers a digest of each unreleased QoS 2 publish of its client.
+    #[inline]
+    pub(crate) fn keeps_publish_digests(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// [`Command::Flush`](crate::Command::Flush) can name a client.
     pub fn can_flush_clients(&self) -> bool {
         self.feature_level >= V0_4

@@ -7,6 +7,7 @@ pub(crate) mod credentials;
 pub(crate) mod credit;
 pub(crate) mod drain;
 pub(crate) mod features;
+pub(crate) mod identity;
 pub(crate) mod nodes;
 pub(crate) mod over_share;
 pub(crate) mod pressure;
@@ -42,6 +43,7 @@ pub struct Cluster {
     pub(crate) clock: Clock,
     pub(crate) calendar: Calendar,
     pub(crate) archive: crate::ArchiveState,
+    pub(crate) identity: crate::ClusterIdentity,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.

@@ -457,6 +457,14 @@ pub(super) fn samples_since_0_4() -> Samples {
             "FlowWithId",
             Command::Flow(FlowCommand::new("f".into(), 2, 1, FlowAction::Route { filters: Vec::new() })),
         ),
+        (
+            "AdvanceArchive",
+            Command::Identity(crate::IdentityCommand::Advance(crate::ArchivePosition {
+                location: 1,
+                segment: 2,
+                writer: 3,
+            })),
+        ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

@@ -160,6 +160,7 @@ commands! {
     [57] since V0_3: Append { sink, messages };
     [58] since V0_3: PurgeSession { client };
     [59] since V0_4: Credit(limits);
+    [60] since V0_4: Identity(command);
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.
@@ -170,7 +171,10 @@ fields! {
     }
     BacklogItem {}
     Ban {}
-    ClaimItem<S> {}
+    ClaimItem<S> {
+        1 => receipt_digests since V0_4,
+        2 => receipts_in_doubt since V0_4,
+    }
     Delayed {}
     Feed {}
     Flow {
@@ -198,6 +202,7 @@ fields! {
         19 => archive since V0_3,
         20 => credit since V0_4,
         21 => starved_users since V0_4,
+        22 => identity since V0_4,
     }
     GroupCursor {}
     History {}

@@ -153,6 +153,7 @@ impl State {
             | Command::Credit(_)
             | Command::Rebalance(_)
             | Command::Archive(_)
+            | Command::Identity(_)
             | Command::RouteRemove { .. }
             | Command::Unsubscribe { .. }
             | Command::UnsubscribeClient { .. }

@@ -81,6 +81,7 @@ impl State {
             clock: _,
             calendar: _,
             archive: _,
+            identity: _,
             feature_level: _,
         } = cluster;
         let of_clients = [

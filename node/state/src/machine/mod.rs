@@ -5,7 +5,7 @@ mod growth;
 pub(crate) mod holdings;
 mod prefetch;
 mod queries;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod tenant_registry;
 
 use std::sync::Arc;
@@ -350,6 +350,7 @@ impl State {
             }
             Command::Flow(command) => return self.flow_handler(cx).apply(command),
             Command::Archive(command) => cluster.archive.apply(command, cx.index),
+            Command::Identity(command) => cluster.change_identity(cx.origin, *command),
             Command::Append { sink, messages } => return self.publish_handler(cx).append(sink, messages),
             Command::Births(batch) => return self.birth_handler(cx).record(batch),
 

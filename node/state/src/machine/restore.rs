@@ -6,7 +6,7 @@ use crate::cluster::nodes::Nodes;
 use crate::cluster::wall_clocks::WallClocks;
 use crate::context::Context;
 use crate::limits::{NodeLimits, QueueLimits};
-use crate::{ArchiveState, Effect, Record, State};
+use crate::{ArchiveState, Effect, FEATURE_LEVEL, Record, State};
 
 /// No limits: wills that are queued during a restore must not push out other messages.
 const UNBOUNDED: NodeLimits = NodeLimits {
@@ -16,9 +16,15 @@ const UNBOUNDED: NodeLimits = NodeLimits {
     queue: QueueLimits::UNLIMITED,
 };
 
-/// This long after a backup, a client that was connected has completed the QoS 2 publishes that were under
-/// way.
-const HANDSHAKE_MS: u64 = 60_000;
+/// How a new cluster relates to the one whose state it begins with.
+#[derive(Clone, Debug)]
+pub struct Succession {
+    /// The Raft cluster ID of that cluster, if it is known.
+    pub ancestor: Option<String>,
+    pub is_drill: bool,
+    /// The state includes everything that the ancestor ever acknowledged, as after a handover.
+    pub is_complete: bool,
+}
 
 impl State {
     /// Turns this state, read from a backup that was made `away_ms` ago, into one that a new cluster can
@@ -50,10 +56,6 @@ impl State {
             self.sessions.update(&client, |session| {
                 session.postpone(away_ms);
                 session.queue.skip_packet_ids();
-                if session.owner().is_some() && away_ms >= HANDSHAKE_MS {
-                    // Otherwise a new message with such an id would be taken for a duplicate.
-                    session.clear_received();
-                }
             });
             self.claim_handler(&mut cx).sweep(&client);
             records.extend(cx.effects.drain(..).filter_map(Effect::into_record));
@@ -66,9 +68,33 @@ impl State {
         self.cluster.rebalance = None;
         let skipped_offsets = self.cluster.archive.skipped_offsets.clone();
         self.cluster.archive = ArchiveState { skipped_offsets, ..ArchiveState::default() };
+        self.cluster.identity.forget_archive();
         self.cluster.calendar.forget_clocks();
         self.cluster.clock.wall_clocks = WallClocks::default();
         records
+    }
+
+    /// Gives a [prepared](Self::prepare_for_new_cluster) state the identity of the new cluster. A successor keeps the ID
+    /// by which other brokers know its ancestor. A drill gets its own, so that it cannot take over the ancestor's sessions.
+    pub fn succeed(&mut self, succession: Succession) {
+        let Succession { ancestor, is_drill, is_complete } = succession;
+        // Older levels cannot store the identity. The founder is the only member, and would raise the level anyway.
+        self.raise(FEATURE_LEVEL, &mut Context { limits: UNBOUNDED, ..Context::default() });
+        let identity = &mut self.cluster.identity;
+        if is_drill {
+            identity.is_drill = true;
+            identity.inherited_id = None;
+        } else if identity.inherited_id.is_none() {
+            identity.inherited_id = ancestor.map(Arc::from);
+        }
+        if is_complete {
+            return;
+        }
+        let clients: Vec<Arc<str>> =
+            self.sessions.claims().sorted().map(|(client, _)| client.clone()).collect();
+        for client in clients {
+            self.sessions.update(&client, |session| session.doubt_receipts());
+        }
     }
 
     /// Continues every stream at the date in microseconds, beyond any offset that the original cluster or an earlier

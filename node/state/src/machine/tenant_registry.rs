@@ -104,6 +104,7 @@ impl State {
             clock: _,
             calendar: _,
             archive: _,
+            identity: _,
             feature_level: _,
             chunks: _,
             state_budgets: _,

@@ -206,9 +206,10 @@ impl Queue {
     }
 
     /// For a queue from a backup. The client may have got other messages since, with the packet ids that come
-    /// next, and would take new messages with these ids for duplicates. So half of all ids are skipped.
+    /// next, and would take new messages with these ids for duplicates. So this skips the golden section of all IDs:
+    /// two restores that each skip half of them would return to the start.
     pub(crate) fn skip_packet_ids(&mut self) {
-        self.next += PACKET_IDS / 2;
+        self.next += PACKET_IDS * 382 / 1_000;
     }
 
     /// The owner sent nothing from `sent` on: frees those positions, except those that earlier owners may

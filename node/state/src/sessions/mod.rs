@@ -6,6 +6,7 @@ pub(crate) mod listed;
 pub(crate) mod logins;
 pub(crate) mod presence;
 pub(crate) mod readers;
+pub(crate) mod receipts;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 mod subs;
@@ -16,6 +17,7 @@ pub(crate) mod will;
 use std::sync::Arc;
 
 use accounting::Owner;
+use mqtt::Message;
 use mqtt::topic::parse_share;
 
 use self::footprint::{Footprint, Footprints};
@@ -313,7 +315,7 @@ impl Sessions {
         let (incarnation, packet_id) = exactly_once?;
         match self.current(publisher, incarnation) {
             None => Some(Outcome::Stale),
-            Some(session) if session.unfinished.received.contains(&packet_id) => {
+            Some(session) if session.unfinished.received.contains(packet_id) => {
                 Some(Outcome::Published { matched: 0, duplicate: true })
             }
             Some(_) => None,
@@ -321,11 +323,21 @@ impl Sessions {
     }
 
     /// Remembers the packet id of a publish at QoS 2 until its PUBREL.
-    pub(crate) fn note_received(&mut self, publisher: &str, exactly_once: Option<(Incarnation, u16)>) {
+    pub(crate) fn note_received(
+        &mut self,
+        cluster: &Cluster,
+        message: &Message,
+        exactly_once: Option<(Incarnation, u16)>,
+    ) {
         if let Some((incarnation, packet_id)) = exactly_once
-            && let Some(session) = self.current_mut(publisher, incarnation)
+            && let Some(session) = self.current_mut(message.publisher(), incarnation)
         {
-            session.unfinished.edit(|unfinished| unfinished.received.insert(packet_id));
+            let digest = if cluster.keeps_publish_digests() {
+                receipts::digest(message.topic(), message.payload())
+            } else {
+                receipts::NO_DIGEST
+            };
+            session.unfinished.edit(|unfinished| unfinished.received.insert(packet_id, digest));
         }
     }
 
@@ -338,7 +350,7 @@ impl Sessions {
     ) -> Outcome {
         match self.current_mut(client, incarnation) {
             Some(session) => Outcome::Forgotten {
-                known: session.unfinished.edit_if_any(|unfinished| unfinished.received.remove(&packet_id)),
+                known: session.unfinished.edit_if_any(|unfinished| unfinished.received.release(packet_id)),
             },
             None => Outcome::Stale,
         }

@@ -1,6 +1,5 @@
 //! One persistent session.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use mqtt::Message;
 use mqtt::topic::parse_share;
 use serde::{Deserialize, Serialize};
 
+use super::receipts::Receipts;
 use super::subs::Subs;
 use super::will::Will;
 use crate::backlog::feeds::Feeds;
@@ -50,14 +50,13 @@ pub(crate) struct Unfinished {
     pub will_at_ms: u64,
     /// Retained messages that are still to be queued.
     pub replaying: Option<Box<Replaying>>,
-    /// Packet ids of the client's own QoS 2 publishes whose PUBREL has not arrived.
-    pub received: BTreeSet<u16>,
+    pub received: Receipts,
 }
 
 impl Vacant for Unfinished {
     fn empty() -> &'static Self {
         static EMPTY: Unfinished =
-            Unfinished { will: None, will_at_ms: NEVER, replaying: None, received: BTreeSet::new() };
+            Unfinished { will: None, will_at_ms: NEVER, replaying: None, received: Receipts::EMPTY };
         &EMPTY
     }
 
@@ -152,9 +151,9 @@ impl Session {
             .follow(subs.filter(|(filter, sub)| sub.is_durable() && parse_share(filter).is_none()), feeds);
     }
 
-    /// Forgets the client's QoS 2 publishes that await their PUBREL.
-    pub(crate) fn clear_received(&mut self) {
-        self.unfinished.edit_if_any(|unfinished| unfinished.received.clear());
+    /// See [`Receipts::doubt`].
+    pub(crate) fn doubt_receipts(&mut self) {
+        self.unfinished.edit_if_any(|unfinished| unfinished.received.doubt());
     }
 
     /// Whether a publish has nothing to do for this session but to append to the feeds.

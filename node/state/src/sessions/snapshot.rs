@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arcstr::ArcStr;
 use serde::{Deserialize, Serialize};
 
+use super::receipts::{Digest, Receipts};
 use super::session::{Replaying, Session, Unfinished};
 use super::subs::Subs;
 use super::{Claimed, CleanClaim};
@@ -26,6 +27,10 @@ pub(crate) struct ClaimItem<S> {
     /// `None`: a clean session.
     pub session: Option<SessionItem<S>>,
     pub overflow: Option<OverflowItem>,
+    #[serde(skip)]
+    pub receipt_digests: Vec<(u16, Digest)>,
+    #[serde(skip)]
+    pub receipts_in_doubt: Vec<(u16, Digest)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -72,8 +77,9 @@ impl Claimed {
             subs: &session.subs,
             queue: queues.queue(&session.queue),
             replaying: session.unfinished.replaying.clone(),
-            received: session.unfinished.received.iter().copied().collect(),
+            received: session.unfinished.received.packet_ids(),
         });
+        let receipts = self.session().map(|session| &session.unfinished.received);
         ClaimItem {
             client: Arc::clone(client),
             incarnation: self.incarnation(),
@@ -81,6 +87,8 @@ impl Claimed {
             will: will.cloned(),
             session,
             overflow: self.session().and_then(|session| queues.overflow(&session.queue)),
+            receipt_digests: receipts.map(Receipts::digests).unwrap_or_default(),
+            receipts_in_doubt: receipts.map(Receipts::in_doubt).unwrap_or_default(),
         }
     }
 
@@ -119,7 +127,16 @@ impl ClaimDecoder<'_> {
     }
 
     fn decode(&mut self, item: BorrowedClaim<'_>) -> Result<Decoded, Corruption> {
-        let ClaimItem { client, incarnation, owner, will, session, overflow } = item;
+        let ClaimItem {
+            client,
+            incarnation,
+            owner,
+            will,
+            session,
+            overflow,
+            receipt_digests,
+            receipts_in_doubt,
+        } = item;
         if let Some(owner) = owner {
             self.nodes.record(owner).ok_or("the snapshot refers to an unknown node epoch")?;
             self.nodes.claim_added(owner);
@@ -142,7 +159,7 @@ impl ClaimDecoder<'_> {
                 .unwrap_or_else(|| filter.into())
         };
         let subs = subs.iter().map(|(filter, sub)| (text(filter), *sub)).collect();
-        let received = item.received.into_iter().collect();
+        let received = Receipts::from_snapshot(item.received, receipt_digests, receipts_in_doubt);
         let mut session = Session {
             last_claim: incarnation.into(),
             owner,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mqtt::topic::{is_servers, matches};
 
 use super::logins::{ClientOfUser, Login};
-use super::{Claimed, Sessions};
+use super::{Claimed, Sessions, receipts};
 use crate::backlog::feeds::Feeds;
 use crate::limits::LOAD_BYTES;
 use crate::subscription::Maker;
@@ -162,7 +162,13 @@ impl<'a> SessionsView<'a> {
     /// Whether the client's QoS 2 message with this packet id was published and its PUBREL has not arrived.
     /// False if the incarnation is not the current one.
     pub fn has_received(self, client: &str, incarnation: Incarnation, packet_id: u16) -> bool {
-        self.sessions.current(client, incarnation).is_some_and(|s| s.unfinished.received.contains(&packet_id))
+        self.sessions.current(client, incarnation).is_some_and(|s| s.unfinished.received.contains(packet_id))
+    }
+
+    /// Whether this very message awaited its PUBREL under this packet ID when the state was restored.
+    pub fn had_received(self, client: &str, packet_id: u16, topic: &str, payload: &[u8]) -> bool {
+        let doubted = self.sessions.session(client).and_then(|s| s.unfinished.received.doubted(packet_id));
+        doubted.is_some_and(|digest| digest == receipts::digest(topic, payload))
     }
 
     /// The owner may send positions below this one.

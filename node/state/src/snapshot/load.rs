@@ -154,6 +154,7 @@ impl Loader {
             archive,
             credit,
             starved_users,
+            identity,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -172,6 +173,7 @@ impl Loader {
         cluster.births.revision = births_revision;
         cluster.settings.tenants.retired = retired_tenants;
         cluster.archive = archive;
+        cluster.identity = identity;
         cluster.credit = credit;
         cluster.settings.groups.starved = starved_users;
         cluster.settings.flows.restore_revision(flows_revision);

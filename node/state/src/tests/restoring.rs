@@ -4,6 +4,7 @@ use auth::{Role, SecretHash};
 
 use super::fixtures::everything;
 use super::*;
+use crate::{ArchivePosition, ClusterIdentity, ClusterRole, IdentityCommand, Succession};
 
 const SECOND_MS: u64 = 1_000;
 const DAY_MS: u64 = 86_400 * SECOND_MS;
@@ -178,17 +179,108 @@ fn packet_ids_that_the_client_may_have_seen_since_are_skipped() {
     let (incarnation, _) = rig.claim(1, persistent("c"));
     rig.subscribe(1, "c", incarnation, &[sub("a", 2)]);
     rig.publish(1, message("a", "before", 2));
-    let own = || Arc::new(message("x", "own", 2).with_publisher("c"));
-    let publish = |incarnation| {
-        Command::Publish(Publish { exactly_once: Some((incarnation, 9)), ..Publish::new(own()) })
-    };
-    rig.run(1, publish(incarnation));
-    for (away_ms, duplicate) in [(SECOND_MS, true), (DAY_MS, false)] {
-        let mut rig = restored(&rig.state, away_ms);
-        let (incarnation, _) = rig.claim(1, persistent("c"));
-        rig.publish(1, message("a", "after", 2));
-        let seqs: Vec<_> = rig.deliveries("c").iter().map(|s| (s.seq, s.dup)).collect();
-        assert_eq!(seqs, [(0, true), (1 + limits::PACKET_IDS / 2, false)]);
-        assert_eq!(rig.run(1, publish(incarnation)), Outcome::Published { matched: 0, duplicate });
+    let mut next_ids = vec![1];
+    for _ in 0..5 {
+        let mut probe = restored(&rig.state, SECOND_MS);
+        probe.claim(1, persistent("c"));
+        probe.publish(1, message("a", "after", 2));
+        let deliveries = probe.deliveries("c");
+        assert_eq!(deliveries.iter().map(|it| it.dup).collect::<Vec<_>>(), [true, false]);
+        let id = deliveries[1].seq % limits::PACKET_IDS;
+        assert!(next_ids.iter().all(|earlier| id.abs_diff(*earlier) > 5_000), "{id} after {next_ids:?}");
+        next_ids.push(id);
+        rig = restored(&rig.state, SECOND_MS);
     }
+}
+
+fn succession(ancestor: &str) -> Succession {
+    Succession { ancestor: Some(ancestor.to_owned()), is_drill: false, is_complete: false }
+}
+
+fn successor(state: &State, succession: Succession) -> Rig {
+    let mut state = State::read(&mut bytes(state).as_slice(), Arc::default()).expect("a snapshot");
+    state.prepare_for_new_cluster(SECOND_MS);
+    state.succeed(succession);
+    let state = State::read(&mut bytes(&state).as_slice(), Arc::default()).expect("a snapshot");
+    let mut rig = Rig { state, ..Rig::default() };
+    rig.up(1);
+    rig
+}
+
+/// Returns whether the publish was taken for a duplicate.
+fn publish_exactly_once(rig: &mut Rig, packet_id: u16, payload: &str) -> bool {
+    let (incarnation, _) = rig.claim(1, persistent("c"));
+    let message = Arc::new(message("x", payload, 2).with_publisher("c"));
+    let publish = Publish { exactly_once: Some((incarnation, packet_id)), ..Publish::new(message) };
+    rig.run(1, Command::Publish(publish)) == Outcome::Published { matched: 0, duplicate: true }
+}
+
+#[test]
+fn a_stale_packet_id_discards_no_new_message() {
+    for release in [crate::release::V0_3, crate::FEATURE_LEVEL] {
+        let mut old = Rig::at(release).with_nodes(1);
+        publish_exactly_once(&mut old, 9, "old");
+        let mut new = successor(&old.state, succession("a"));
+        assert!(!new.state.sessions().had_received("c", 9, "x", b"new"));
+        assert!(!publish_exactly_once(&mut new, 9, "new"));
+        assert!(publish_exactly_once(&mut new, 9, "new"));
+
+        let mut handed_over = successor(&old.state, Succession { is_complete: true, ..succession("a") });
+        assert!(publish_exactly_once(&mut handed_over, 9, "old"));
+    }
+}
+
+#[test]
+fn a_retransmission_is_recognized_after_restores_until_the_client_moves_on() {
+    let mut old = Rig::new(1);
+    publish_exactly_once(&mut old, 9, "old");
+    let first = successor(&old.state, succession("a"));
+    let mut second = successor(&first.state, succession("b"));
+    assert!(second.state.sessions().had_received("c", 9, "x", b"old"));
+    publish_exactly_once(&mut second, 10, "new");
+    assert!(!second.state.sessions().had_received("c", 9, "x", b"old"));
+}
+
+#[test]
+fn successors_keep_the_first_id_and_a_drill_does_not() {
+    let id = |rig: &Rig| rig.state.cluster().identity().inherited_id.clone();
+    let old = Rig::at(crate::release::V0_3).with_nodes(1);
+    let first = successor(&old.state, succession("a"));
+    let second = successor(&first.state, succession("b"));
+    assert_eq!(id(&second), Some("a".into()));
+    assert_eq!(second.state.cluster().role(), ClusterRole::Primary);
+
+    let drill = successor(&second.state, Succession { is_drill: true, ..succession("c") });
+    assert_eq!(id(&drill), None);
+    let mut recovered = successor(&drill.state, succession("d"));
+    assert_eq!(id(&recovered), Some("d".into()));
+    assert_eq!(recovered.state.cluster().role(), ClusterRole::Drill);
+    recovered.run(1, Command::Identity(IdentityCommand::EndDrill));
+    assert_eq!(recovered.state.cluster().role(), ClusterRole::Primary);
+}
+
+#[test]
+fn the_archive_position_only_advances_and_is_not_inherited() {
+    let mut rig = Rig::new(2);
+    let position = |segment| ArchivePosition { location: 7, segment, writer: segment };
+    for command in [
+        IdentityCommand::Locate(7),
+        IdentityCommand::Advance(position(5)),
+        IdentityCommand::Claim,
+        IdentityCommand::Advance(position(4)),
+    ] {
+        rig.run(1, Command::Identity(command));
+    }
+    for writer in 100..200 {
+        rig.run(1, Command::Identity(IdentityCommand::RegisterWriter(writer)));
+    }
+    let identity = rig.state.cluster().identity();
+    assert_eq!(identity.position, Some(position(5)));
+    assert!(identity.is_claim_pending);
+    assert_eq!([4, 5, 100, 199].map(|writer| identity.knows_writer(writer)), [false, true, false, true]);
+    assert!(!rig.state.cluster().agrees_on_archive(7));
+    rig.run(2, Command::Identity(IdentityCommand::Locate(7)));
+    assert!(rig.state.cluster().agrees_on_archive(7));
+
+    assert_eq!(restored(&rig.state, 0).state.cluster().identity(), &ClusterIdentity::default());
 }

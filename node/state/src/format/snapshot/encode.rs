@@ -172,6 +172,7 @@ impl Parts {
             publish_rates: cluster.publish_rates.clone(),
             births_revision: cluster.births.revision,
             archive: cluster.archive.clone(),
+            identity: cluster.identity.clone(),
             credit: cluster.credit,
             starved_users: cluster.settings.groups.starved.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),

@@ -223,6 +223,8 @@ pub(crate) struct Globals {
     pub credit: crate::StateCredit,
     #[serde(skip)]
     pub starved_users: Arc<std::collections::BTreeSet<Arc<str>>>,
+    #[serde(skip)]
+    pub identity: crate::ClusterIdentity,
 }
 
 #[derive(Serialize, Deserialize)]
