@@ -13,6 +13,7 @@ pub mod failover;
 pub mod faults;
 pub mod growth;
 pub mod http;
+pub mod lifecycle;
 pub mod load;
 pub mod login;
 pub mod mqtt;

@@ -16,7 +16,7 @@ STEPS_WITHOUT_KAFKA=("${DEFAULT_STEPS[@]}" "${QUICK_STEPS[@]}")
 STEPS_WITH_BENCH=(bench workloads)
 STEPS_WITH_ARGUMENTS=(changed failover unit conformance core bench ui chat helm servers cluster workloads timing release)
 STEPS_WITH_ARGUMENTS+=(upgrade compatibility microbenchmarks instructions vendored-openssl docs packaging clients attack)
-STEPS_WITH_ARGUMENTS+=(full-workloads)
+STEPS_WITH_ARGUMENTS+=(full-workloads lifecycle)
 
 # The modules of cluster-tests/tests/cluster/ that prove the claims of README.md.
 CORE_MODULES=(access backup cut_off durability failover membership partitions pauses stale_api streams)
@@ -236,6 +236,18 @@ attack() {
         --test-threads 1 --nocapture --include-ignored "attack::${1:-}"
 }
 
+# Runs one plan of the life-cycle search: [SEED | PLAN [BINARY]]
+lifecycle() {
+    build_nodes || return
+    local -x ROOKERY_LIFECYCLE_PLAN=${1:-1}
+    if [ -n "${2:-}" ]; then
+        local -x ROOKERY_BIN
+        ROOKERY_BIN=$(realpath -e "$2") || return
+    fi
+    with_data_in_memory cargo test "${cargo_options[@]}" "${packages[@]}" --test cluster -- \
+        --nocapture --ignored lifecycle::slow::
+}
+
 # Runs the tests marked `#[ignore = "release: …"]`: third-party clients, attacks, growth, and longer forms of others.
 release_clusters() {
     run_cluster_tests 2 'not test(/^upgrade::/)' --run-ignored only
@@ -378,3 +390,4 @@ step fixed-seeds      everything             scripts/search --replay
 # Not part of `all`, whose step `release` runs the same tests.
 step clients          everything             clients
 step attack           cluster-tests          attack
+step lifecycle        cluster-tests          lifecycle

@@ -72,6 +72,7 @@ mod isolation_disk;
 mod isolation_flows;
 mod isolation_reads;
 mod join_capacity;
+mod lifecycle;
 mod limits;
 mod listeners;
 mod listings;

@@ -1,0 +1,154 @@
+//! One cluster of the search, and the commands that an operator runs against it.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, PATIENT, cli};
+use crate::faults::WallClock;
+use crate::http;
+use crate::wait::{eventually, within};
+
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The exit code for a node without a leader or a lease, which passes.
+const UNHEALTHY: i32 = 4;
+
+/// Runs a command whose arguments contain no spaces.
+pub(super) fn try_command(api: SocketAddr, line: &str) -> CommandOutput {
+    cli::run_json(api, &line.split(' ').collect::<Vec<_>>(), "")
+}
+
+/// Like [`try_command`], for one that must succeed.
+#[track_caller]
+pub(super) fn command(api: SocketAddr, line: &str) {
+    command_with(api, &line.split(' ').collect::<Vec<_>>());
+}
+
+#[track_caller]
+pub(super) fn command_with(api: SocketAddr, arguments: &[&str]) {
+    let output = when_healthy(api, arguments);
+    assert_eq!(output.code, Some(0), "rookery {arguments:?}: {output:?}");
+}
+
+/// Runs a command, and repeats it while the cluster is electing a leader.
+pub(super) fn when_healthy(api: SocketAddr, arguments: &[&str]) -> CommandOutput {
+    let attempt = || cli::run_json(api, arguments, "");
+    within(AGREE_TIMEOUT, || Some(attempt()).filter(|output| output.code != Some(UNHEALTHY)))
+        .unwrap_or_else(attempt)
+}
+
+pub(super) fn archive_status(api: SocketAddr) -> Value {
+    eventually("the status of the archive", AGREE_TIMEOUT, || match http::get(api, "/api/v1/archive") {
+        Ok((200, body)) => serde_json::from_str(&body).ok(),
+        _ => None,
+    })
+}
+
+/// What the nodes of a region do when they start without data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Primary,
+    Standby,
+    AwaitsBackup,
+}
+
+pub(super) struct Region {
+    pub cluster: Cluster,
+    pub clock: WallClock,
+}
+
+impl Region {
+    /// Configures nodes without starting them.
+    pub fn new(nodes: usize, archive: &Path, role: Role) -> Self {
+        let config = format!(
+            "{PATIENT}wait_for_restore = {}\n\
+             [flows]\nallowed_networks = ['127.0.0.1']\n\
+             [archive]\nurl = 'file://{}'\nstandby = {}\n",
+            role == Role::AwaitsBackup,
+            archive.display(),
+            role == Role::Standby,
+        );
+        let clock = WallClock::new().expect("the clock library compiles");
+        let mut cluster = Cluster::forming(nodes, nodes);
+        for i in 1..=nodes {
+            cluster.node(i).configure(&config);
+            clock.install(cluster.node(i));
+        }
+        Region { cluster, clock }
+    }
+
+    pub fn spawned(nodes: usize, archive: &Path, role: Role) -> Self {
+        let mut region = Region::new(nodes, archive, role);
+        region.spawn_missing();
+        region
+    }
+
+    /// Starts the nodes that are down, and waits until all answer.
+    pub fn spawn_missing(&mut self) {
+        let running = self.running();
+        for i in (1..=self.cluster.len()).filter(|i| !running.contains(i)) {
+            self.cluster.node(i).spawn();
+        }
+        for i in 1..=self.cluster.len() {
+            self.cluster.node(i).wait_live();
+        }
+    }
+
+    fn running(&mut self) -> Vec<usize> {
+        (1..=self.cluster.len()).filter(|i| self.cluster.node(*i).running()).collect()
+    }
+
+    /// The API of the first running node.
+    #[track_caller]
+    pub fn api(&mut self) -> SocketAddr {
+        let first = *self.running().first().expect("a running node");
+        self.cluster.api(first)
+    }
+
+    /// The MQTT listener of the first running node.
+    #[track_caller]
+    pub fn mqtt(&mut self) -> SocketAddr {
+        let first = *self.running().first().expect("a running node");
+        self.cluster.mqtt(first)
+    }
+
+    pub fn apis(&mut self) -> Vec<SocketAddr> {
+        let running = self.running();
+        running.into_iter().map(|i| self.cluster.api(i)).collect()
+    }
+
+    /// Waits until all running nodes serve at the same time.
+    pub fn wait_ready(&mut self) {
+        let running = self.running();
+        eventually("the running nodes are ready", READY_TIMEOUT, || {
+            running.iter().all(|i| self.cluster.node(*i).answers("/readyz")).then_some(())
+        });
+    }
+
+    /// Restarts all nodes gracefully, with another directory as their archive.
+    pub fn remount(&mut self, archive: &Path) {
+        self.cluster.stop_all();
+        let url = format!("file://{}", archive.display());
+        for i in 1..=self.cluster.len() {
+            self.cluster.node(i).set_variable("ROOKERY__ARCHIVE__URL", &url);
+        }
+        self.cluster.start_all();
+    }
+
+    pub fn kill(&mut self) {
+        for i in 1..=self.cluster.len() {
+            self.cluster.kill9(i);
+        }
+    }
+
+    /// Kills the nodes and deletes their data. Their logs and ports remain until the region is dropped.
+    pub fn destroy(&mut self) {
+        self.kill();
+        for i in 1..=self.cluster.len() {
+            fs::remove_dir_all(self.cluster.node(i).data_dir()).expect("the data is deleted");
+        }
+    }
+}

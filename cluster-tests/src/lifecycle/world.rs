@@ -1,0 +1,251 @@
+//! A site with a standby, its center and its webhook, and the course of one step.
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::faults::ActiveFaults;
+use super::load::Load;
+use super::plan::Step;
+use super::promise::{Assurance, Health, Onsets};
+use super::region::{Region, Role, archive_status, command, try_command};
+use super::sink::{Endpoints, Kind, REUSED, Sink};
+use crate::cluster::{AGREE_TIMEOUT, Cluster, PATIENT};
+use crate::faults::DelayProxy;
+use crate::fresh;
+use crate::servers::Hook;
+use crate::wait::{self, eventually, wall_ms, within};
+
+/// How long the load runs after an action, before the step is audited.
+const DWELL: Duration = Duration::from_secs(1);
+/// How long an audit waits without progress. A flow's backoff reaches 30 s.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(40);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A damaged archive need not heal by itself, so the search waits only this long for it.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Spaces out probes that start a process.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// The codes of the alarms that put a restore in doubt start with one of these.
+const ALARM_PREFIXES: [&str; 2] = ["archive_", "failover_"];
+
+/// The end of a step. The clocks were right, and no change was in progress.
+#[derive(Clone, Copy)]
+pub(super) struct Checkpoint {
+    pub at_ms: u64,
+    /// By this time, the audit had found everything that was acknowledged before `at_ms`.
+    pub audited_ms: u64,
+}
+
+pub(super) struct World {
+    // First, so that the publishers stop before the clusters.
+    pub load: Load,
+    pub faults: ActiveFaults,
+    pub primary: Region,
+    pub standby: Region,
+    /// Destroyed regions, whose logs a failure keeps.
+    pub former: Vec<Region>,
+    pub center: Cluster,
+    pub uplink: DelayProxy,
+    pub hook: Hook,
+    pub sinks: Vec<Sink>,
+    pub archive: PathBuf,
+    pub checkpoints: Vec<Checkpoint>,
+    pub onsets: Onsets,
+    /// The periods in which the primary's clock was wrong.
+    pub wrong_clock: Vec<RangeInclusive<u64>>,
+    violations: Vec<String>,
+    dir: TempDir,
+}
+
+impl World {
+    pub fn start(nodes: usize) -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let archive = dir.path().join("archive");
+        let mut primary = Region::spawned(nodes, &archive, Role::Primary);
+        let standby = Region::spawned(nodes, &archive, Role::Standby);
+        let center = Cluster::start_with(1, PATIENT);
+        primary.wait_ready();
+        let mut world = World {
+            load: Load::start(center.mqtt(1)),
+            faults: ActiveFaults::default(),
+            primary,
+            standby,
+            former: Vec::new(),
+            uplink: DelayProxy::start(center.mqtt(1), Duration::ZERO).expect("a proxy"),
+            center,
+            hook: Hook::start(),
+            sinks: Vec::new(),
+            archive,
+            checkpoints: Vec::new(),
+            onsets: Onsets::default(),
+            wrong_clock: Vec::new(),
+            violations: Vec::new(),
+            dir,
+        };
+        let at = world.endpoints();
+        let kinds = REUSED.into_iter().chain([Kind::BridgeUp, Kind::BridgeDown]);
+        world.sinks = kinds.map(|kind| Sink::create(kind, at, &world.hook)).collect();
+        world.add_bridge(at);
+        world.load.direct_to(world.primary.cluster.mqtt_all());
+        world.checkpoint(Consumers::Offline);
+        assert!(world.violations.is_empty(), "before the first step: {:?}", world.violations);
+        world
+    }
+
+    fn add_bridge(&self, at: Endpoints) {
+        command(at.center_api, "stream add reports bridges/#");
+        let url = format!("mqtt://{}", self.uplink.address());
+        command(
+            at.api,
+            &format!(
+                "bridge add oslo {url} --up orders/# --prefix site/ --when-full refuse --down commands/#"
+            ),
+        );
+        eventually("the bridge subscribes", AGREE_TIMEOUT, || {
+            try_command(at.center_api, "subs ls").stdout.contains("commands/#").then_some(())
+        });
+    }
+
+    /// Injects the faults, acts, lifts the faults and audits. Returns the violations.
+    pub fn take_step(&mut self, step: &Step, is_last: bool) -> Vec<String> {
+        let before = self.primary.cluster.path().to_owned();
+        for fault in &step.faults {
+            self.inject(*fault);
+        }
+        self.act(step.action);
+        self.lift_faults();
+        let is_replaced = self.primary.cluster.path() != before;
+        self.checkpoint(if is_replaced || is_last { Consumers::Drain } else { Consumers::Offline });
+        std::mem::take(&mut self.violations)
+    }
+
+    pub fn violate(&mut self, what: String) {
+        eprintln!("VIOLATION: {what}");
+        self.violations.push(what);
+    }
+
+    pub fn endpoints(&mut self) -> Endpoints {
+        Endpoints { api: self.primary.api(), mqtt: self.primary.mqtt(), center_api: self.center.api(1) }
+    }
+
+    pub fn sink(&mut self, kind: Kind) -> &mut Sink {
+        self.sinks.iter_mut().find(|sink| sink.kind == kind).expect("a sink of every kind")
+    }
+
+    /// A path that does not exist yet.
+    pub fn fresh_path(&self, prefix: &str) -> PathBuf {
+        self.dir.path().join(fresh(prefix))
+    }
+
+    /// Asks both regions what a failover would cost now.
+    pub fn assurance(&mut self) -> Assurance {
+        let api = self.primary.api();
+        let has_alarm = has_archive_alarm(api);
+        let mut statuses: Vec<Value> = self.standby.apis().into_iter().map(archive_status).collect();
+        let asked_ms = wall_ms();
+        let primary = archive_status(api);
+        let covered_ms = primary["lag_ms"].as_u64().map(|lag_ms| asked_ms.saturating_sub(lag_ms));
+        statuses.push(primary);
+        let health = if statuses.iter().any(|status| status["error"].is_string()) {
+            Health::Failing
+        } else if has_alarm || statuses.iter().any(|status| status["gap"].is_string()) {
+            Health::Degraded
+        } else {
+            Health::Healthy
+        };
+        Assurance { health, covered_ms }
+    }
+
+    fn checkpoint(&mut self, consumers: Consumers) {
+        wait::pass(DWELL);
+        let at_ms = wall_ms();
+        self.audit(at_ms, consumers);
+        self.checkpoints.push(Checkpoint { at_ms, audited_ms: wall_ms() });
+        self.await_archive(at_ms);
+    }
+
+    /// Checks every sink for the messages that were acknowledged before `cutoff_ms`.
+    fn audit(&mut self, cutoff_ms: u64, consumers: Consumers) {
+        let at = self.endpoints();
+        let ledger = self.load.ledger();
+        let is_audited = |sink: &Sink| consumers == Consumers::Drain || !sink.is_consumed();
+        let mut pending: Vec<usize> = (0..self.sinks.len()).filter(|i| is_audited(&self.sinks[*i])).collect();
+        let mut fewest = usize::MAX;
+        let mut deadline = Instant::now() + ARRIVAL_TIMEOUT;
+        while Instant::now() < deadline {
+            for request in self.hook.take_requests() {
+                self.sinks.iter_mut().for_each(|sink| sink.receive(&request));
+            }
+            for i in &pending {
+                self.sinks[*i].read(at, &ledger, cutoff_ms);
+            }
+            pending.retain(|i| !self.sinks[*i].account.missing(&ledger, cutoff_ms).is_empty());
+            if pending.is_empty() {
+                break;
+            }
+            // A backlog of several steps can take longer than that to drain, even if none of it is owed.
+            let left: usize = pending.iter().map(|i| self.sinks[*i].account.count_absent(&ledger)).sum();
+            if left < fewest {
+                fewest = left;
+                deadline = Instant::now() + ARRIVAL_TIMEOUT;
+            }
+            wait::pass(PROBE_INTERVAL);
+        }
+        let mut found = Vec::new();
+        for sink in self.sinks.iter_mut().filter(|sink| is_audited(sink)) {
+            let violations = sink.account.settle(&ledger, cutoff_ms, &self.wrong_clock);
+            found.extend(violations.into_iter().map(|what| format!("{:?}: {what}", sink.kind)));
+        }
+        found.into_iter().for_each(|what| self.violate(what));
+    }
+
+    /// Waits until this moment is restorable, and every standby node has a state.
+    fn await_archive(&mut self, moment_ms: u64) {
+        let api = self.primary.api();
+        let standbys = self.standby.apis();
+        let is_damaged = self.onsets.damage_ms.is_some();
+        if is_damaged && archive_status(api)["error"].is_string() {
+            // The operator's remedy once the cause is gone. Earlier releases lack the command.
+            let claim = try_command(api, "archive claim --yes");
+            eprintln!("archive claim: {:?} {}", claim.code, claim.stderr.trim());
+        }
+        let is_current = || {
+            let status = archive_status(api);
+            let newest = status["periods"].as_array().and_then(|periods| periods.last());
+            let follows = |status: Value| status["lag_ms"].is_u64() && status["error"].is_null();
+            status["state"] == "archiving"
+                && newest.and_then(|period| period["until_ms"].as_u64()) >= Some(moment_ms)
+                && standbys.iter().all(|api| follows(archive_status(*api)))
+        };
+        let timeout = if is_damaged { HEAL_TIMEOUT } else { ARCHIVE_TIMEOUT };
+        if within(timeout, || is_current().then_some(())).is_some() {
+            return;
+        }
+        let what = format!(
+            "the archive does not cover {moment_ms}; primary: {}; standby: {}",
+            archive_status(api),
+            archive_status(standbys[0])
+        );
+        if is_damaged { eprintln!("{what}") } else { self.violate(what) }
+    }
+}
+
+/// Consumers mostly stay offline, so that their backlogs have to survive the next step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consumers {
+    Offline,
+    Drain,
+}
+
+fn has_archive_alarm(api: SocketAddr) -> bool {
+    let alarms: Value = serde_json::from_str(&try_command(api, "alarms").stdout).unwrap_or_default();
+    let Some(events) = alarms["events"].as_array() else { return false };
+    events.iter().filter(|event| event["active"] == true).any(|event| {
+        let code = event["action"].as_str().unwrap_or_default();
+        ALARM_PREFIXES.iter().any(|prefix| code.starts_with(prefix))
+    })
+}
