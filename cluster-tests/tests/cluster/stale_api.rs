@@ -12,6 +12,8 @@ use cluster_tests::wait::eventually;
 use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(20);
+/// At one a second, these outlast a lease many times over.
+const LIVE_EVENTS: usize = 30;
 
 fn is_marked_stale(api: SocketAddr, path: &str) -> bool {
     let mut response = String::new();
@@ -55,7 +57,7 @@ fn it_serves_only_diagnostics_and_says_that_they_may_be_stale() {
 }
 
 #[test]
-fn it_accepts_an_api_key_only_for_what_a_viewer_may_see() {
+fn it_accepts_an_api_key_only_for_the_status_of_nodes() {
     let mut cluster = Cluster::linked("");
     let (healthy, cut) = (cluster.leader(), cluster.follower(&[]));
     let (api, cut_api) = (cluster.api(healthy), cluster.api(cut));
@@ -66,6 +68,14 @@ fn it_accepts_an_api_key_only_for_what_a_viewer_may_see() {
         http::request_with_key(key, method, api, &format!("/api/v1/{path}"), body).expect("a response").0
     };
     let other = http::json(http::request_with_key(key, "POST", api, "/api/v1/apikeys", &admin("other")));
+
+    let authorization = format!("Authorization: Bearer {key}\r\n");
+    let live = format!("/api/v1/live?events={LIVE_EVENTS}");
+    let mut watch = http::send_with_headers(&authorization, "GET", cut_api, &live, "").expect("sent");
+    watch.set_read_timeout(Some(SOON)).expect("a socket");
+    let mut status_line = [0; 12];
+    watch.read_exact(&mut status_line).expect("a response");
+    assert_eq!(&status_line, b"HTTP/1.0 200");
 
     cluster.links().isolate(cut);
     assert_eq!(status(api, "DELETE", "apikeys/leaked", ""), 200);
@@ -82,12 +92,20 @@ fn it_accepts_an_api_key_only_for_what_a_viewer_may_see() {
         ("POST", "cluster/token", "{}"),
         ("GET", "backup", ""),
         ("GET", "config", ""),
+        ("GET", "events", ""),
+        ("GET", "clients", ""),
+        ("GET", "clients/pump/events", ""),
+        ("GET", "flows", ""),
+        ("GET", "history", ""),
+        ("GET", "live?events=1", ""),
     ];
     thread::scope(|scope| {
         for (method, path, body) in requests {
             scope.spawn(move || assert_eq!(status(cut_api, method, path, body), 503, "{path}"));
         }
     });
+    let events = std::io::read_to_string(watch).expect("the stream ends");
+    assert!(events.matches("data: ").count() < LIVE_EVENTS, "the stream outlived the node's lease");
 
     cluster.links().heal();
     cluster.node(cut).wait_ready();

@@ -21,9 +21,9 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use util::env;
 
-use super::caller::{Admission, Caller, Via};
+use super::caller::{Caller, Via};
 use super::error::ApiError;
-use super::guard::{is_still_admitted, text};
+use super::guard::{is_still_admitted, revoked_meanwhile, text};
 use super::route::Route;
 use super::routes::{self, MAX_BODY_BYTES};
 use super::{ErrorKind, serve};
@@ -67,9 +67,8 @@ pub(super) async fn meter(State(meter): State<Arc<Meter>>, request: Request, nex
         Ok(grant) => grant,
         Err(refusal) => return refusal.into_response(),
     };
-    if matches!(caller.admission, Admission::Key { .. }) && !is_still_admitted(&meter.node, &caller) {
-        let what = "the API key was revoked during the request";
-        return ApiError::new(ErrorKind::Unauthenticated, what).into_response();
+    if caller.admission.is_revocable() && !is_still_admitted(&meter.node, &caller) {
+        return revoked_meanwhile(&caller).into_response();
     }
     grant.run(Request::from_parts(parts, body), |request| next.run(request)).await
 }

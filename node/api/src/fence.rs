@@ -65,6 +65,20 @@ const WITHOUT_LEASE: &[&str] = &[
     "transferLeader",
 ];
 
+/// The part of [`WITHOUT_LEASE`] that is also served to an API key that may have been revoked: what monitoring and the
+/// recovery from quorum loss need. The rest has live data about clients, much of it from nodes that refuse such a key.
+const WITH_UNCONFIRMED_KEY: &[&str] = &[
+    METRICS,
+    "getCluster",
+    "getCa",
+    "getArchive",
+    "getFailoverReadiness",
+    "listNodes",
+    "getNode",
+    "getLog",
+    "getOpenApi",
+];
+
 /// Whether a node without a lease refuses the route to every caller.
 pub(super) fn needs_lease(route: &Route) -> bool {
     route.role.is_some() && !WITHOUT_LEASE.contains(&route.id)
@@ -96,6 +110,9 @@ impl Consistency {
             }
             return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
         }
+        if has_api_key && route.role.is_some() && !WITH_UNCONFIRMED_KEY.contains(&route.id) {
+            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
+        }
         // Scrapes and probes must not wait for the log.
         let is_current = if route.id == METRICS {
             local.has_lease()
@@ -115,9 +132,16 @@ impl Consistency {
 }
 
 /// Whether the node is current, or becomes so within [`CONFIRM_TIMEOUT`].
-pub(super) async fn confirm(node: &Node) -> bool {
+async fn confirm(node: &Node) -> bool {
     let Some(member) = node.member() else { return false };
     tokio::time::timeout(CONFIRM_TIMEOUT, member.broker.node.confirm_current()).await.is_ok()
+}
+
+/// Whether the node has a lease, or regains one within [`CONFIRM_TIMEOUT`]. A node with a lease knows of every revocation
+/// that has returned.
+pub(super) async fn wait_for_lease(node: &Node) -> bool {
+    let has_lease = node.member().is_some_and(|member| member.broker.node.has_lease());
+    has_lease || confirm(node).await
 }
 
 pub(super) fn refusal(route: &Route) -> ApiError {
@@ -134,11 +158,21 @@ pub(super) fn refusal(route: &Route) -> ApiError {
 mod tests {
     use super::*;
     use crate::routes::ROUTES;
+    use crate::tenancy::Tenancy;
 
     #[test]
     fn every_listed_operation_exists() {
         for id in WITHOUT_LEASE {
             assert!(ROUTES.iter().flat_map(|(_, routes)| routes).any(|route| route.id == *id), "{id}");
+        }
+    }
+
+    #[test]
+    fn an_unconfirmed_key_gets_only_viewer_routes_outside_tenants() {
+        for id in WITH_UNCONFIRMED_KEY {
+            let route = ROUTES.iter().flat_map(|(_, routes)| routes).find(|route| route.id == *id).expect(id);
+            assert!(!needs_lease(route), "{id}");
+            assert_eq!((route.role, route.tenancy), (Some(Role::Viewer), Tenancy::Cluster), "{id}");
         }
     }
 }

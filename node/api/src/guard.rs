@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ::mqtt::Tenant;
 use auth::{Guess, LoginFailures, Role};
 use auth_backends::jwt::oidc::Oidc;
 use axum::body::{Body, Bytes, HttpBody as _};
@@ -117,29 +118,36 @@ async fn serve(node: &Node, parts: Parts, body: Body, next: Next) -> Response {
     loading::run(&member, &route, Request::from_parts(parts, body), next).await
 }
 
-/// Fails the body of a caller whose key is revoked before its end. The caller decides how long that takes, and some
+/// Fails the body of a caller whose credential is revoked before its end. The caller decides how long that takes, and some
 /// changes, such as a join token, do not pass through `apply`. `refusal` is then set: extractors would answer 400.
 fn recheck_after(body: Body, node: &Arc<Node>, caller: &Caller, refusal: &Arc<OnceLock<ApiError>>) -> Body {
-    if body.is_end_stream() || !matches!(caller.admission, Admission::Key { .. }) {
+    if body.is_end_stream() || !caller.admission.is_revocable() {
         return body;
     }
     let (node, caller, refusal) = (node.clone(), caller.clone(), refusal.clone());
     let recheck = stream::once(async move {
-        let has_lease = node.member().is_some_and(|member| member.broker.node.has_lease());
-        let is_confirmed = has_lease || fence::confirm(&node).await;
-        let error = if !is_confirmed {
+        let error = if !fence::wait_for_lease(&node).await {
             ApiError::new(
                 ErrorKind::Unavailable,
                 "this node lost its lease during the request; retry on another node",
             )
         } else if !is_still_admitted(&node, &caller) {
-            ApiError::new(ErrorKind::Unauthenticated, "the API key was revoked during the request")
+            revoked_meanwhile(&caller)
         } else {
             return Ok(Bytes::new());
         };
         Err(axum::Error::new(refusal.get_or_init(|| error).clone()))
     });
     Body::from_stream(body.into_data_stream().chain(recheck))
+}
+
+/// The error for a caller that is no longer [admitted](is_still_admitted).
+pub(super) fn revoked_meanwhile(caller: &Caller) -> ApiError {
+    let what = match caller.admission {
+        Admission::Identity(_) => "the token expired or its tenant was removed during the request",
+        _ => "the API key was revoked during the request",
+    };
+    ApiError::new(ErrorKind::Unauthenticated, what)
 }
 
 pub(super) fn text(headers: &HeaderMap, name: header::HeaderName) -> Option<&str> {
@@ -162,7 +170,14 @@ pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
         Admission::Socket => true,
         Admission::Token { token, secret } => token.is(secret),
         Admission::Open => !has_keys(node),
-        Admission::Identity(identity) => env::wall_ms() < identity.expires_at_ms,
+        Admission::Identity(identity) => {
+            let is_current = |tenant: &Tenant| {
+                node.member().is_some_and(|member| {
+                    member.broker.state().settings().has_tenant_since(tenant.name(), identity.issued_at_ms)
+                })
+            };
+            env::wall_ms() < identity.expires_at_ms && identity.tenant.as_ref().is_none_or(is_current)
+        }
         Admission::Key { secret, .. } => node.member().is_some_and(|member| {
             let now_ms = member.broker.clock().now_ms();
             let state = member.broker.state();
@@ -210,7 +225,7 @@ impl Guard {
                 fence::refusal(route).into_response()
             }
             (Ok(caller), _) => {
-                let credential = caller.admission.credential();
+                let credential = caller.admission.credential(&self.node);
                 let late_refusal = Arc::new(OnceLock::new());
                 let body = recheck_after(body, &self.node, &caller, &late_refusal);
                 parts.extensions.insert(caller);

@@ -61,8 +61,7 @@ pub(super) fn adopt_watch_token(headers: &mut HeaderMap) {
 /// Completes when the caller's credential is revoked, has expired, or can no longer be verified.
 async fn revoked(node: Weak<Node>, caller: Caller) {
     while let Some(node) = node.upgrade() {
-        let has_lease = node.member().is_some_and(|member| member.broker.node.has_lease());
-        if !((has_lease || fence::confirm(&node).await) && is_still_admitted(&node, &caller)) {
+        if !(fence::wait_for_lease(&node).await && is_still_admitted(&node, &caller)) {
             return;
         }
         drop(node);

@@ -3,15 +3,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use auth_backends::jwt::oidc::Rejection;
+use auth_backends::jwt::oidc::{Identity, Rejection};
 use axum::http::request::Parts;
-use mqtt::Tenant;
 
 use super::Guard;
 use crate::ErrorKind;
 use crate::caller::{Admission, bearer};
 use crate::error::ApiError;
-use crate::tenancy::ensure_declared;
+use crate::fence;
 
 impl Guard {
     /// `None` if single sign-on is not configured, or the request has no JWT.
@@ -29,11 +28,9 @@ impl Guard {
         let config = self.node.config();
         let rejection = match oidc.verify(token, &config.auth_jwt).await {
             None => return Ok(None),
-            Some(Ok(identity)) => match identity.tenant.as_ref().filter(|tenant| !self.is_declared(tenant)) {
+            Some(Ok(identity)) => match self.tenant_rejection(&identity).await? {
                 None => return Ok(Some(Admission::Identity(Arc::new(identity)))),
-                Some(tenant) => {
-                    Rejection::UnknownTenant { name: identity.name.clone(), tenant: tenant.clone() }
-                }
+                Some(rejection) => rejection,
             },
             Some(Err(rejection)) => rejection,
         };
@@ -49,6 +46,7 @@ impl Guard {
             | Rejection::Audience { .. }
             | Rejection::Kind { .. }
             | Rejection::OtherClient(_)
+            | Rejection::RemovedTenant(_)
             | Rejection::DeviceToken => ErrorKind::Unauthenticated,
             Rejection::NoRole { .. }
             | Rejection::NoTenant { .. }
@@ -59,8 +57,25 @@ impl Guard {
         Err(ApiError::new(kind, message))
     }
 
-    fn is_declared(&self, tenant: &Tenant) -> bool {
-        self.node.member().is_some_and(|member| ensure_declared(&member, tenant.name()).is_ok())
+    /// Why the token's tenant does not admit it. `None`: it does, or the token is for the whole cluster.
+    ///
+    /// # Errors
+    /// This node may have missed the tenant's removal.
+    async fn tenant_rejection(&self, identity: &Identity) -> Result<Option<Rejection>, ApiError> {
+        let Some(tenant) = &identity.tenant else { return Ok(None) };
+        let unknown = || Rejection::UnknownTenant { name: identity.name.clone(), tenant: tenant.clone() };
+        let Some(member) = self.node.member() else { return Ok(Some(unknown())) };
+        if !fence::wait_for_lease(&self.node).await {
+            let what = "this node has no lease from a quorum, so it cannot verify the token's tenant; use another node";
+            return Err(ApiError::new(ErrorKind::Unavailable, what));
+        }
+        let state = member.broker.state();
+        let settings = state.settings();
+        if settings.tenant(tenant.name()).is_none() {
+            return Ok(Some(unknown()));
+        }
+        let is_current = settings.has_tenant_since(tenant.name(), identity.issued_at_ms);
+        Ok((!is_current).then(|| Rejection::RemovedTenant(tenant.clone())))
     }
 }
 
@@ -126,8 +141,9 @@ mod tests {
 
         /// An `Authorization` header.
         fn bearer(&self, audience: &str, role: &str) -> String {
+            let now_s = env::wall_ms() / 1000;
             let claims = json!({
-                "iss": self.issuer, "aud": audience, "exp": env::wall_ms() / 1000 + 3600,
+                "iss": self.issuer, "aud": audience, "iat": now_s, "exp": now_s + 3600,
                 "sub": "u1", "email": "ann@example.com", "roles": [role], "org": "acme",
             });
             let message =
@@ -190,6 +206,29 @@ mod tests {
         {
             assert_eq!(get(path).status(&here).await, status, "{path}");
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_token_of_a_removed_tenant_does_not_enter_its_namesake() {
+        let (here, provider) = (Here::serving().await, Provider::start(true).await);
+        let config = OidcConfig { tenant_claim: Some("org".to_owned()), ..provider.config() };
+        let oidc = Oidc::open(&config, &Handle::current()).expect("valid");
+        let access = Access { oidc: oidc.map(Arc::new), ..Access::default() };
+        let list = |bearer: &str| call("GET", "/api/v1/users").of(&access).header("authorization", bearer);
+        let add = || call("PUT", "/api/v1/tenants/acme").json(&json!({}));
+        assert_eq!(add().status(&here).await, 200);
+        let old = provider.bearer("dashboard", "root");
+        let request = Request::get("/").header("authorization", &old);
+        let request = request.extension(Via::Tcp(REMOTE.parse().expect("an address"))).body(());
+        let guard = Guard::new(access.clone(), here.node.clone());
+        let caller = guard.admit(&request.expect("a request").into_parts().0).await.expect("admitted");
+        assert!(is_still_admitted(&here.node, &caller));
+
+        assert_eq!(call("DELETE", "/api/v1/tenants/acme").status(&here).await, 200);
+        assert_eq!(add().status(&here).await, 200);
+        assert_eq!(list(&provider.bearer("dashboard", "root")).status(&here).await, 200);
+        assert_eq!(list(&old).status(&here).await, 401);
+        assert!(!is_still_admitted(&here.node, &caller), "a request in progress ends too");
     }
 
     #[tokio::test]

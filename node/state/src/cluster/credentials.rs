@@ -16,6 +16,12 @@ pub enum ApiCredential {
         name: Arc<str>,
         revision: CredentialRevision,
     },
+    /// A single sign-on token that is limited to a tenant. Only once [`Cluster::checks_tenant_tokens`].
+    TenantToken {
+        tenant: Arc<str>,
+        /// Unix time.
+        issued_at_ms: u64,
+    },
 }
 
 impl Cluster {
@@ -25,6 +31,9 @@ impl Cluster {
             ApiCredential::Key { name, revision } => {
                 let key = self.settings.api_keys.get(name);
                 key.is_some_and(|key| key.hash.revision() == *revision && !key.is_over(self.clock_ms()))
+            }
+            ApiCredential::TenantToken { tenant, issued_at_ms } => {
+                self.settings.has_tenant_since(tenant, *issued_at_ms)
             }
         }
     }

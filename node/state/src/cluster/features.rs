@@ -322,6 +322,12 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// API changes can carry a [tenant's token](crate::ApiCredential::TenantToken).
+    #[inline]
+    pub fn checks_tenant_tokens(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A new flow gets an [ID](crate::Flow::id).
     #[inline]
     pub(crate) fn assigns_flow_ids(&self) -> bool {

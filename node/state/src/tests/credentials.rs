@@ -88,6 +88,22 @@ fn a_change_needs_its_key_to_be_valid_when_it_is_applied() {
 }
 
 #[test]
+fn a_change_needs_its_token_to_be_newer_than_the_removal_of_its_tenant() {
+    let tenant: mqtt::Tenant = "acme".parse().expect("a name");
+    let add = Change::SetTenant { tenant: tenant.clone(), config: TenantConfig::default() };
+    let remove = Change::RemoveTenant { tenant, at_ms: 5_000 };
+    let mut rig = Rig::new(1);
+    for (change, accepted) in [(add.clone(), [true, true]), (remove, [false, false]), (add, [false, true])] {
+        assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);
+        let outcomes = [4_999, 5_000].map(|issued_at_ms| {
+            let token = ApiCredential::TenantToken { tenant: "acme".into(), issued_at_ms };
+            rig.run(1, authorized(&token, Command::Settings(ban(Banned::Client("c".into())))))
+        });
+        assert_eq!(outcomes.map(|outcome| outcome != REVOKED), accepted);
+    }
+}
+
+#[test]
 fn a_previous_credential_lasts_until_its_grace_period_ends_or_the_user_changes() {
     let name: Arc<str> = "ann".into();
     let rotate = |user: &User, grace_ms| {

@@ -18,7 +18,7 @@ use server::{Member, Node};
 use state::DropReason;
 use util::env;
 
-use crate::caller::{Admission, Caller};
+use crate::caller::Caller;
 use crate::events::{Event, EventKind, EventList};
 use crate::guard::forbidden;
 use crate::inquiry::{PageBudget, Question, ask};
@@ -63,13 +63,9 @@ pub async fn list(
 ) -> Reply<EventList> {
     check_bounds("the length of search", &query.search.as_ref().map_or(0, String::len), &(0..=256))?;
     let (member, limit) = (member_of(&node)?, page_limit(query.limit));
-    // As for privileged routes: a stale node cannot rule out that a key was revoked.
-    let is_verified = !matches!(caller.admission, Admission::Key { .. }) || member.broker.node.has_lease();
-    let is_admin = caller.admission.role() == Some(Role::Admin) && tenant.is_none() && is_verified;
+    let is_admin = caller.admission.role() == Some(Role::Admin) && tenant.is_none();
     if query.kind == Some(EventKind::Admin) && !is_admin {
-        return Err(forbidden(
-            "administrative events require the role admin outside tenants and, with an API key, a quorum",
-        ));
+        return Err(forbidden("administrative events require the role admin outside tenants"));
     }
     let is_filtered = query.kind.is_some() || query.search.as_ref().is_some_and(|words| !words.is_empty());
     let (names, question) =

@@ -39,6 +39,7 @@ use super::cluster::status::log_end;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::fence;
 use crate::guard::is_still_admitted;
 use crate::inquiry::{Question, ask};
 use crate::live::{Live, LiveCluster, LiveNode};
@@ -101,8 +102,12 @@ impl Watcher {
         self.left = self.left.checked_sub(1)?;
         self.seen.changed().await.ok()?;
         let event = self.seen.borrow_and_update().clone();
-        // Keys can be revoked while somebody watches.
-        (!event.is_empty() && is_still_admitted(&self.node, &self.caller)).then_some(event)
+        if event.is_empty() {
+            return None;
+        }
+        // Keys can be revoked while somebody watches, and a node without a lease would not learn of it.
+        let is_verifiable = !self.caller.admission.is_revocable() || fence::wait_for_lease(&self.node).await;
+        (is_verifiable && is_still_admitted(&self.node, &self.caller)).then_some(event)
     }
 }
 

@@ -3,12 +3,14 @@
 pub mod removal;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::Tenant;
 use server::{Member, Node};
 use state::{Change, TenantConfig};
+use util::env;
 
 use super::settings::change;
 use super::sinks::given_name;
@@ -86,8 +88,19 @@ async fn declare(
                 format!("the tenant {tenant} already exists; `rookery tenants set` (PUT) changes its quotas");
             return Err(ApiError::new(ErrorKind::Conflict, what));
         }
+        wait_until_tokens_are_newer(&member, &tenant).await;
         change(&node, &caller, "tenant_set", Change::SetTenant { tenant: tenant.clone(), config }).await?;
         info(&member, tenant.name())
     })
     .await
+}
+
+/// Waits out the second in which a tenant of this name was removed. A token's `iat` counts whole seconds, so the new
+/// tenant's first tokens would otherwise pass for the removed one's.
+async fn wait_until_tokens_are_newer(member: &Member, tenant: &Tenant) {
+    let retired_ms = member.broker.state().settings().tenant_retired_ms(tenant.name());
+    // A longer wait would only be for a clock that is wrong.
+    if let wait_ms @ 1..1_000 = retired_ms.next_multiple_of(1_000).saturating_sub(env::wall_ms()) {
+        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+    }
 }

@@ -26,6 +26,8 @@ pub struct Identity {
     pub role: Role,
     /// `None`: the role applies to the whole cluster.
     pub tenant: Option<Tenant>,
+    /// The `iat` claim as a Unix time; 0 without one, so that the token predates every removal of a tenant.
+    pub issued_at_ms: u64,
     /// Unix time, including the leeway.
     pub expires_at_ms: u64,
 }
@@ -90,7 +92,8 @@ impl Identity {
         };
         let tenant = config.tenant_claim.as_ref().map_or(Ok(None), |claim| tenant(claims, claim, &name))?;
         let expires_at_ms = principal.expires_at_ms.unwrap_or_default();
-        Ok(Self { name, subject: subject.to_owned(), role, tenant, expires_at_ms })
+        let issued_at_ms = issued_at_ms.unwrap_or_default();
+        Ok(Self { name, subject: subject.to_owned(), role, tenant, issued_at_ms, expires_at_ms })
     }
 }
 

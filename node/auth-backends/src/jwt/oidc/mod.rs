@@ -77,6 +77,11 @@ pub enum Rejection {
     /// For the caller to return, which knows the declared tenants.
     #[error("{name} is limited to the tenant {tenant}, which does not exist")]
     UnknownTenant { name: String, tenant: Tenant },
+    /// For the caller to return, as well.
+    #[error(
+        "an earlier tenant named {0} was removed, and the token's iat claim is not later than that; sign in again"
+    )]
+    RemovedTenant(Tenant),
     #[error("cannot load the OpenID provider's signing keys; see the node's log, or use an API key")]
     NoKeys,
     #[error("too many tokens are waiting to be verified; try again")]

@@ -187,6 +187,12 @@ impl Settings {
         self.tenants.retired.get(&key_of(name)).copied().unwrap_or(0)
     }
 
+    /// Whether a credential that was issued at this Unix time can belong to the declared tenant of this name, rather than to
+    /// a removed one.
+    pub fn has_tenant_since(&self, name: &str, issued_at_ms: u64) -> bool {
+        self.tenant(name).is_some() && self.tenant_retired_ms(name) <= issued_at_ms
+    }
+
     /// Whether a tenant has this lowercase name, but with capitals.
     pub fn has_capitalized_tenant(&self, name: &str) -> bool {
         self.tenants.capitalized.get(name).is_some()
