@@ -34,6 +34,7 @@ impl Principal {
             claims,
             tenant,
             revision: _,
+            issued_at_ms: _,
         } = self;
         let packed = PackedPrincipal {
             name: name.clone(),
@@ -63,6 +64,7 @@ impl Principal {
             claims: packed.claims.into(),
             tenant,
             revision: None,
+            issued_at_ms: None,
         })
     }
 }
@@ -91,6 +93,7 @@ mod tests {
                 common_name: Some("dev-7".into()),
                 expires_at_ms: Some(5),
                 revision: None,
+                issued_at_ms: None,
                 rules: read_acl(&acl).unwrap(),
                 device: Some("phone".into()),
                 subscriptions: read_subscriptions(&json!([{ "filter": "a b/%u", "qos": 2 }])).unwrap(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
+use mqtt::Tenant;
 use util::env::{self, Instant};
 
 /// A cache's memory bound until [`SharedCache::maintain`] sets one, and on a node without a memory limit.
@@ -25,13 +26,21 @@ pub struct CacheContext {
     pub not_before: Option<Instant>,
     /// False: entries are neither sent to peers nor fetched from them.
     pub is_shared: bool,
+    /// When a tenant of this name was last removed, as a Unix time; 0: never. Earlier verdicts were about that tenant.
+    pub tenant_retired_ms: Arc<dyn Fn(&Tenant) -> u64 + Send + Sync>,
 }
 
 impl CacheContext {
     /// `on_insert` is called when this node has verified a login, and must not block.
     pub fn new(cluster_secret: &[u8], on_insert: impl Fn() + Send + Sync + 'static) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, cluster_secret);
-        Self { key, on_insert: Arc::new(on_insert), not_before: None, is_shared: true }
+        Self {
+            key,
+            on_insert: Arc::new(on_insert),
+            not_before: None,
+            is_shared: true,
+            tenant_retired_ms: Arc::new(|_| 0),
+        }
     }
 
     /// The context of one cache. Nodes share entries only if they pass the same `kind` and `settings`. A change to the

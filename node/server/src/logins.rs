@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use accounting::Category;
 use auth::{CACHE_DEFAULT_BYTES, CacheContext, CacheCursor, CacheStats, PasswordCache, SharedCache};
+use broker::Broker;
 use bytes::Bytes;
 use cluster::peer::{Backoff, Channels};
+use mqtt::Tenant;
 use parking_lot::Mutex;
 use rookery_proto::logins as pb;
 use rookery_proto::logins::logins_client::LoginsClient;
@@ -54,11 +56,16 @@ pub struct LoginCaches {
 }
 
 impl LoginCaches {
-    pub(crate) fn new(cluster_secret: &[u8], is_shared: bool) -> Arc<Self> {
+    pub(crate) fn new(cluster_secret: &[u8], is_shared: bool, broker: &Arc<Broker>) -> Arc<Self> {
         let changes = watch::Sender::new(());
         let notified = changes.clone();
         let mut context = CacheContext::new(cluster_secret, move || notified.send_replace(()));
         context.is_shared = is_shared;
+        // Weak, because the broker owns the authenticators.
+        let broker = Arc::downgrade(broker);
+        context.tenant_retired_ms = Arc::new(move |tenant: &Tenant| {
+            broker.upgrade().map_or(0, |broker| broker.state().settings().tenant_retired_ms(tenant.name()))
+        });
         Arc::new(Self {
             passwords: Arc::new(PasswordCache::new(&context)),
             context,

@@ -186,6 +186,7 @@ pub fn verdict(
         claims,
         tenant,
         revision: None,
+        issued_at_ms: None,
     })))
 }
 

@@ -485,3 +485,26 @@ async fn tenants_share_no_cached_verdict() {
     assert_ne!(ignores.cache().id(), origin.cache().id());
     assert_eq!(allowed(judged(&ignores, at("")).await).tenant, None);
 }
+
+#[tokio::test]
+async fn a_verdict_from_before_the_removal_of_its_tenant_is_not_reused() {
+    let allow = json!({"result": "allow", "tenant": "a"});
+    let server = Server::start(move |_, _, _| std::future::ready(answer(200, allow.clone()))).await;
+    // The service names the tenant, or the listener does.
+    for (tenant_field, listener) in [(Some("tenant".into()), ""), (None, "a")] {
+        let retired_ms = Arc::new(AtomicU64::new(env::wall_ms() - 60_000));
+        let (mut context, shared) = (cache_context(), retired_ms.clone());
+        context.tenant_retired_ms = Arc::new(move |_| shared.load(Ordering::Relaxed));
+        let config = HttpAuthConfig { tenant_field, ..config(&server) };
+        let http = HttpCallback::new(&config, "n1", &context, &Handle::current()).expect("it can be used");
+        let ann = || Login { tenant: listener.parse().ok(), ..login("c1", "ann", "secret") };
+        for _ in 0..2 {
+            allowed(judged(&http, ann()).await);
+        }
+        assert_eq!(http.counts().requests, 1, "an earlier removal does not disable the cache");
+        // Later than the answer, whatever the clocks' resolution.
+        retired_ms.store(env::wall_ms() + 100, Ordering::Relaxed);
+        allowed(judged(&http, ann()).await);
+        assert_eq!(http.counts().requests, 2);
+    }
+}

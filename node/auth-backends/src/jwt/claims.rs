@@ -169,6 +169,8 @@ impl Expected {
             None => Arc::default(),
         };
         let tenant = self.tenant_claim.as_ref().map_or(Ok(None), |claim| claim.read(claims, login))?;
+        // A malformed `iat` alone is no reason to refuse a device.
+        let issued_at_ms = time_ms(claims, "iat").ok().flatten();
         let mut kept = self.kept.clone();
         kept.extend(subscriptions.iter().flat_map(SubscriptionTemplate::claims));
         let claims = kept_claims(&kept, claims);
@@ -179,6 +181,7 @@ impl Expected {
             method,
             common_name,
             expires_at_ms,
+            issued_at_ms,
             rules,
             device,
             subscriptions,

@@ -79,6 +79,11 @@ impl Allows {
         Some(principal)
     }
 
+    /// An upper bound of the time since the backend's answer. It is exact unless the entry expires early.
+    pub fn max_age(&self, tag: Tag, now: Instant) -> Option<Duration> {
+        Some(self.ttl.saturating_sub(self.entries.get(&tag)?.until.saturating_duration_since(now)))
+    }
+
     /// Caches an answer to this node's own request.
     pub fn put(&mut self, tag: Tag, principal: &Arc<Principal>, now: Instant) {
         self.remove(tag);

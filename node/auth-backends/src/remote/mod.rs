@@ -114,13 +114,15 @@ impl Dispatcher {
         })
     }
 
-    /// The cache key of a login. `fields`: what its verdict depends on, besides the password and the listener's tenant.
+    /// The cache key of a login. `fields`: what its verdict depends on, besides the password and the identity of the
+    /// listener's tenant.
     pub fn tag<'a>(&self, login: &'a Login, fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> Tag {
         let password = login.password.as_ref().map(Password::expose);
         // Appended only if there is one, so that the other keys match those of older releases.
         let tenant = login.tenant.iter().map(|tenant| Some(tenant.name().as_bytes()));
         let tenant = tenant.chain(login.is_tenant_requested.then_some(None));
-        self.context.tag(fields.into_iter().chain([password]).chain(tenant))
+        let retired_ms = login.tenant.as_ref().map_or(0, |tenant| (self.context.tenant_retired_ms)(tenant));
+        self.context.tag(fields.into_iter().chain([password]).chain(tenant)) ^ Tag::from(retired_ms)
     }
 
     /// Calls `judge` with a cached verdict, or with that of `request`, which returns `None` if it has failed. A request
@@ -171,7 +173,15 @@ impl Dispatcher {
     fn look_up(&self, tag: Tag, throttled: bool, judge: Judge) -> Lookup {
         let (now, now_ms) = (env::now(), env::wall_ms());
         let mut state = self.state.lock();
-        if let Some(verdict) = state.cache.get(tag, now, now_ms, throttled) {
+        let is_for_removed_tenant = |verdict: &Verdict, cache: &Cache| {
+            let Verdict::Allow(principal) = verdict else { return false };
+            let Some(tenant) = &principal.tenant else { return false };
+            let age_ms = cache.allows.max_age(tag, now).unwrap_or_default().as_millis() as u64;
+            now_ms.saturating_sub(age_ms) < (self.context.tenant_retired_ms)(tenant)
+        };
+        if let Some(verdict) = state.cache.get(tag, now, now_ms, throttled)
+            && !is_for_removed_tenant(&verdict, &state.cache)
+        {
             increment(&self.counters.cached);
             return Lookup::Known(verdict, judge);
         }

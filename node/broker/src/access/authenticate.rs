@@ -26,6 +26,10 @@ const UNKNOWN_TENANT: Failure = Failure::new(
     ReasonCode::NotAuthorized,
     "the client's tenant does not exist: add it with `rookery tenants add`",
 );
+const REMOVED_TENANT: Failure = Failure::new(
+    ReasonCode::NotAuthorized,
+    "token was issued before an earlier tenant of this name was removed; get a new token",
+);
 const AMBIGUOUS_HOST: Failure = Failure::new(
     ReasonCode::NotAuthorized,
     "ambiguous host name: the names of two tenants differ only in case; connect to a shared host name",
@@ -370,7 +374,8 @@ impl Authentication {
         let has_twin = |name: &str| self.acl.node.state().settings().has_capitalized_tenant(name);
         match conn.tenant() {
             Some(tenant) if conn.has_requested_tenant() && has_twin(tenant.name()) => Some(AMBIGUOUS_HOST),
-            Some(_) => self.acl.lacks_tenant(conn).then_some(UNKNOWN_TENANT),
+            Some(_) if self.acl.lacks_tenant(conn) => Some(UNKNOWN_TENANT),
+            Some(_) => self.acl.predates_tenant(conn).then_some(REMOVED_TENANT),
             None if is_reserved(client_id) => Some(RESERVED_ID),
             None => user.is_some_and(is_reserved).then_some(RESERVED_NAME),
         }

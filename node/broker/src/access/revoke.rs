@@ -80,7 +80,7 @@ impl Acl {
         let principal = conn.principal();
         if self.has_lost_credential(conn) {
             Some(Reason::new(ReasonCode::NotAuthorized, USER_CHANGED))
-        } else if self.lacks_tenant(conn) {
+        } else if self.lacks_tenant(conn) || self.predates_tenant(conn) {
             Some(Reason::new(ReasonCode::NotAuthorized, TENANT_REMOVED))
         } else if self.is_banned(conn, client_id, principal.map(|principal| &*principal.name)) {
             Some(Reason::new(ReasonCode::Banned, BANNED))
@@ -97,6 +97,13 @@ impl Acl {
     /// Whether the client was assigned to a tenant that is not declared.
     pub(crate) fn lacks_tenant(&self, conn: &Conn) -> bool {
         conn.tenant().is_some_and(|tenant| self.node.state().settings().tenant(tenant.name()).is_none())
+    }
+
+    /// Whether the client's token was issued for a removed tenant of the same name.
+    pub(crate) fn predates_tenant(&self, conn: &Conn) -> bool {
+        let issued_at_ms = conn.principal().and_then(|principal| principal.issued_at_ms);
+        let (Some(tenant), Some(issued_at_ms)) = (conn.tenant(), issued_at_ms) else { return false };
+        issued_at_ms < self.node.state().settings().tenant_retired_ms(tenant.name())
     }
 
     /// Whether a client is banned: its address, its client id, or the user name that it gives or has

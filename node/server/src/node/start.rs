@@ -109,7 +109,7 @@ impl Node {
             routes = routes.add_service(member.for_members(tickets.server()));
             env::spawn_on(&self.runtime, tickets.clone().run(self.lifecycle.stopping()));
         }
-        let caches = LoginCaches::new(&keyring.seed(), config.auth.share_logins);
+        let caches = LoginCaches::new(&keyring.seed(), config.auth.share_logins, &member.broker);
         let _ = self.mqtt.login_caches.set(caches.clone());
         routes = routes.add_service(member.for_members(caches.server(self.lifecycle.stopping())));
         if let Some(secret) = secret {
