@@ -247,7 +247,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::Config => json(&configuration::here(&node)),
         Question::Expiries => json(&expiries::of_files(&node)),
         Question::Events(search) => json(&events::here(&node, &member, search)),
-        Question::Trend { series } => json(&node.trends().of(&series)),
+        Question::Trend { series } => json(&history::trends::here(&node, &member, &series)),
         Question::Listeners => json(&nodes::listeners_here(&node)),
         Question::Flows { flows } => json(&counters::here(&node, &flows)),
         Question::Readers { stream, tenant, limit } => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use server::{Node, TrendSample};
+use server::{Member, Node, TrendSample};
 
 use crate::history::{Trend, TrendPoint};
 use crate::inquiry::{Question, ask};
@@ -31,7 +31,25 @@ pub fn record(node: &Node, at_ms: u64) {
     for (name, flow) in node.flows().statuses() {
         samples.push((format!("flow {name}"), [flow.received, flow.sent, flow.waiting, 0]));
     }
-    node.trends().record(at_ms, samples);
+    let keyed = samples.into_iter().filter_map(|(series, values)| Some((key_of(&member, &series)?, values)));
+    node.trends().record(at_ms, keyed.collect());
+}
+
+/// This node's samples of a series.
+pub fn here(node: &Node, member: &Member, series: &str) -> Vec<TrendSample> {
+    key_of(member, series).map(|key| node.trends().of(&key)).unwrap_or_default()
+}
+
+/// Adds the ID of the series' queue, stream or flow, which a namesake can replace between two samples. `None`: it is gone.
+fn key_of(member: &Member, series: &str) -> Option<String> {
+    let state = member.broker.state();
+    let id = match series.split_once(' ')? {
+        ("queue", name) => state.work_queues().get(name)?.feed,
+        ("stream", name) => state.streams().get(name)?.feed,
+        ("flow", name) => state.settings().flow(name)?.id,
+        _ => return None,
+    };
+    Some(format!("{series} {id}"))
 }
 
 pub async fn of_queue(State(node): State<Arc<Node>>, Name(name): Name) -> Reply<Trend> {
