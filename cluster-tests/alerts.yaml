@@ -239,6 +239,39 @@ tests:
             exp_annotations:
               summary: "The message store of n1 has I/O errors. Its log names the error: check free space, file permissions and the disk. It recovers without a restart."
 
+  - name: one cluster has lost its standby, one has lost a node of it, and one has none
+    interval: 15s
+    input_series:
+      - series: rookery_archive_failover_ready{job="a", instance="n1"}
+        values: 0x40
+      - series: rookery_archive_standby_nodes{job="a", instance="n1"}
+        values: 3 0x39
+      - series: rookery_archive_standby_nodes_ready{job="a", instance="n1"}
+        values: 0x40
+      - series: rookery_archive_failover_ready{job="b", instance="n1"}
+        values: 1x40
+      - series: rookery_archive_standby_nodes{job="b", instance="n1"}
+        values: 3x40
+      - series: rookery_archive_standby_nodes_ready{job="b", instance="n1"}
+        values: 2x40
+      - series: rookery_archive_failover_ready{job="c", instance="n1"}
+        values: 0x40
+      - series: rookery_archive_standby_nodes{job="c", instance="n1"}
+        values: 0x40
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: RookeryFailoverNotReady
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: "n1 reports that the standby could not take over. See `rookery archive readiness`."
+      - eval_time: 6m
+        alertname: RookeryFailoverDegraded
+        exp_alerts:
+          - exp_labels: {job: b, instance: n1, severity: warning}
+            exp_annotations:
+              summary: "n1 reports that a standby node could not be promoted. See `rookery archive readiness`."
+
   - name: the archive fails and has a gap
     interval: 15s
     input_series:

@@ -149,6 +149,20 @@ groups:
           severity: critical
         annotations:
           summary: "Archiving or following fails on {{ $labels.instance }}, so recent changes could not be restored. See `rookery archive status`."
+      - alert: RookeryFailoverNotReady
+        expr: rookery_archive_failover_ready == 0 and max_over_time(rookery_archive_standby_nodes[1d]) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reports that the standby could not take over. See `rookery archive readiness`."
+      - alert: RookeryFailoverDegraded
+        expr: rookery_archive_standby_nodes_ready < rookery_archive_standby_nodes and rookery_archive_failover_ready == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports that a standby node could not be promoted. See `rookery archive readiness`."
       - alert: RookeryArchiveGap
         expr: rookery_archive_gap > 0
         for: 1m

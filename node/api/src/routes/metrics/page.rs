@@ -72,6 +72,7 @@ fn alerts_and_dashboard_name_existing_metrics() {
     let known: std::collections::BTreeSet<String> = names(clients::FAMILIES)
         .chain(names(cluster::FAMILIES))
         .chain(names(archive::FAMILIES))
+        .chain(names(archive::FAILOVER_FAMILIES))
         .chain(names(streams::FAMILIES))
         .chain(names(queues::FAMILIES))
         .chain(names(tenants::FAMILIES))

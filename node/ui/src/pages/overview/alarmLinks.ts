@@ -61,6 +61,8 @@ export function alarmLinks(code: string, subject: string, node?: string): Link[]
       return [running({ node })];
     case 'archive_failing':
     case 'archive_gap':
+    case 'failover_not_ready':
+    case 'failover_degraded':
       return [running({ node, find: 'archive.' })];
     default:
       return [['nodes', href(['cluster'])]];

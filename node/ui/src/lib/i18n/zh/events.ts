@@ -54,6 +54,8 @@ const texts: typeof en = {
     config_refused: '配置重载失败',
     archive_failing: '归档失败',
     archive_gap: '归档存在缺口',
+    failover_not_ready: '故障切换未就绪',
+    failover_degraded: '备用集群降级',
   },
   range: '时间范围',
   ranges: { 300: '5 分钟', 3600: '1 小时', 86400: '24 小时', 604800: '7 天' },

@@ -159,6 +159,11 @@ const texts: typeof en = {
       '归档失败，最近的变更无法恢复',
       `客户端不受影响，请检查存储桶和归档配置：${quoted(text)}`,
     ],
+    failover_not_ready: ({ text }) => [
+      '备用集群目前无法接管',
+      `请在两个区域运行 \`rookery archive readiness\`：${quoted(text)}`,
+    ],
+    failover_degraded: ({ text }) => ['部分备用节点无法接管', `多数节点仍可接管：${quoted(text)}`],
     archive_gap: () => ['归档存在缺口', '归档会自动修复：总览页列出了仍可恢复的时段'],
     store_failing: ({ node }) => [
       `${node} 的消息存储发生 I/O 错误`,
