@@ -18,7 +18,7 @@ fn start(hook: &Hook) -> Cluster {
 
 /// Waits until the last accepted notification of this alarm has `status`, and returns all of them.
 #[track_caller]
-fn wait_for(hook: &Hook, id: &str, status: &str) -> Vec<Value> {
+pub fn wait_for(hook: &Hook, id: &str, status: &str) -> Vec<Value> {
     eventually(&format!("{id} is {status}"), TIMEOUT, || {
         let accepted = hook.requests().into_iter().filter(|request| request.is_taken());
         let bodies = accepted.map(|request| serde_json::from_str::<Value>(&request.body).expect("JSON"));

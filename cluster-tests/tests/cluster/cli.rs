@@ -255,6 +255,8 @@ fn archives(folder: &Path, operator: &mut Operator) {
     operator.run("backup copy", &format!("{backup} --stream s"), "");
     operator.run("archive status", "--wait", "");
     operator.run("archive status", "", "");
+    operator.run("archive readiness", "--wait", "");
+    operator.run("archive readiness", "", "");
     operator.run("archive reset", "--yes", "");
     operator.run("archive handover", "--yes", "");
     for (i, verb) in [(1, "archive restore"), (2, "archive promote")] {

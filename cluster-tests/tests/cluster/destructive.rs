@@ -156,7 +156,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
     "mqtt sub", "failover test", "config check", "config example", "config schema", "config running", "config reload",
     "completions", "man", "cluster rebalance", "tenants add", "tenants set", "users quotas", "schema add", "schema rm",
-    "archive status", "archive restore", "backup copy", "export",
+    "archive status", "archive readiness", "archive restore", "backup copy", "export",
 ];
 
 /// Commands that never prompt, and refuse to discard messages without an option. `definitions` tests that.

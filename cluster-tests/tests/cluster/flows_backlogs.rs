@@ -1,6 +1,7 @@
 //! What waits for a flow is kept through changes of the flow and of the cluster, as it was published.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, cli};
@@ -10,6 +11,7 @@ use cluster_tests::servers::{Answer, Hook, Postgres, Redis};
 use cluster_tests::wait::{eventually, pass, wall_ms};
 use serde_json::Value;
 
+use crate::archive::{archived, refused, run};
 use crate::flows::{ARRIVES, Secrets, flow, status};
 
 /// Publishes that are under way at the same time.
@@ -188,6 +190,52 @@ fn a_node_that_leaves_hands_its_backlog_over() {
     let rows = drain(api, "f", &hook);
     assert_eq!(numbers(&rows), Vec::from_iter(0..2_000));
     assert!(rows.iter().all(|row| row["peerhost"] == "127.0.0.1"), "{:?}", rows[0]);
+}
+
+/// Three nodes with an archive, a standby, and a `node` flow to a dead service, for which n2 and n3 buffer 100 messages each.
+fn buffering_regions(secrets: &Secrets, archive: &Path) -> (Cluster, Cluster, Hook) {
+    let config = format!("{}[archive]\nurl = 'file://{}'\n", secrets.config(), archive.display());
+    let old = Cluster::start_with(3, &config);
+    let standby = Cluster::spawned(1, &format!("{config}standby = true"));
+    let hook = flow_to_dead_hook(old.api(1), "f", r#"SELECT payload.n AS n FROM "t""#, "node");
+    publish(old.mqtt(2), "t", 0..100, 1);
+    publish(old.mqtt(3), "t", 100..200, 1);
+    wait_for_backlog(old.api(1), "f", 200);
+    archived(old.api(1));
+    (old, standby, hook)
+}
+
+#[test]
+fn a_handover_carries_the_buffers_of_all_nodes_to_the_standby() {
+    let secrets = Secrets::new();
+    let archive = tempfile::tempdir().expect("a directory");
+    let (mut old, standby, hook) = buffering_regions(&secrets, archive.path());
+    assert_eq!(run(old.api(1), "archive readiness --wait")["buffered_flow_messages"], 200);
+    run(old.api(1), "archive handover --yes");
+    (1..=3).for_each(|i| old.kill9(i));
+    assert_eq!(run(standby.api(1), "archive promote --yes")["lossless"], true);
+    wait_for_backlog(standby.api(1), "f", 200);
+    assert_eq!(numbers(&drain(standby.api(1), "f", &hook)), Vec::from_iter(0..200));
+}
+
+#[test]
+fn a_handover_without_a_member_needs_force_and_is_not_lossless() {
+    let secrets = Secrets::new();
+    let archive = tempfile::tempdir().expect("a directory");
+    let (mut old, standby, hook) = buffering_regions(&secrets, archive.path());
+    old.node(3).stop();
+    archived(old.api(1));
+    refused(old.api(1), "archive handover --yes", "an unknown number on n3");
+    publish(old.mqtt(1), "t", 200..201, 1);
+    let handed_over = run(old.api(1), "archive handover --yes --force");
+    assert!(handed_over["warnings"].to_string().contains("n3"), "{handed_over}");
+    let restored = run(standby.api(1), "archive promote --yes");
+    assert!(
+        restored["lossless"] == false && restored["warnings"].to_string().contains("buffers"),
+        "{restored}"
+    );
+    wait_for_backlog(standby.api(1), "f", 101);
+    assert_eq!(numbers(&drain(standby.api(1), "f", &hook)), Vec::from_iter((0..100).chain([200])));
 }
 
 /// PostgreSQL is down while the messages are published, and the node that reads the queue dies.
