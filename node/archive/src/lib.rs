@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! store     the interface to a bucket;  memory: its twin for simulations
-//! remote    S3 and directories;  http: the client for S3
+//! remote    S3, Azure Blob Storage, Google Cloud Storage and directories
 //! envelope  the checksum and encryption of each object
 //! catalog   the header of a segment, which describes the whole archive
 //! timeline  maps dates to segments across steps of the cluster's clock
@@ -13,8 +13,6 @@
 
 mod catalog;
 mod envelope;
-#[cfg(feature = "object-store")]
-mod http;
 mod layout;
 mod memory;
 #[cfg(feature = "object-store")]

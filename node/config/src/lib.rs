@@ -34,8 +34,8 @@ pub use origin::{Effective, EffectiveKey, Sources};
 pub use sections::log_level;
 pub use sections::{
     ApiConfig, ArchiveConfig, ArchiveUrl, AuthConfig, ClientsConfig, ClusterConfig, DrainConfig, FlowsConfig,
-    LimitsConfig, LogConfig, MqttConfig, NodeConfig, SharedConfig, TcpConfig, TelemetryConfig, TlsConfig,
-    WsConfig,
+    LimitsConfig, LogConfig, MqttConfig, NodeConfig, SharedConfig, StorageProvider, TcpConfig,
+    TelemetryConfig, TlsConfig, WsConfig,
 };
 pub use token::load_token;
 pub use value::{AuthMethod, DevicesPerUser, LogFormat, OnConflict};

@@ -21,7 +21,7 @@ use util::settings::{SettingError, Unexpected, range, rule, section};
 use super::value::LogFormat;
 
 pub use api::ApiConfig;
-pub use archive::{ArchiveConfig, ArchiveUrl};
+pub use archive::{ArchiveConfig, ArchiveUrl, StorageProvider};
 pub use auth::AuthConfig;
 pub use clients::ClientsConfig;
 pub use cluster::ClusterConfig;

@@ -18,23 +18,31 @@ use object_store::client::{
 /// S3 closes a connection that has been idle for a few seconds more.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Makes `object_store` send all requests, including those for credentials, through one client.
 #[derive(Clone, Debug)]
-pub(crate) struct Client(legacy::Client<HttpsConnector<legacy::connect::HttpConnector>, HttpRequestBody>);
+pub(super) struct Connector(pub HttpClient);
 
-impl Client {
+impl Connector {
+    /// Blocks.
     pub fn new(config: &ArchiveConfig) -> Result<Self, BadSetting> {
-        let is_encrypted = config.endpoint.as_ref().is_none_or(|url| url.is_encrypted());
-        let connector = auth_backends::http::connector(is_encrypted, config.ca_file.as_deref())?;
+        // A token service needs TLS even if the bucket does not.
+        let needs_tls =
+            config.workload_identity || config.endpoint.as_ref().is_none_or(|url| url.is_encrypted());
+        let connector = auth_backends::http::connector(needs_tls, config.ca_file.as_deref())?;
         let mut builder = legacy::Client::builder(TokioExecutor::new());
-        Ok(Self(builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector)))
+        let client = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector);
+        Ok(Self(HttpClient::new(Client(client))))
     }
 }
 
-impl HttpConnector for Client {
+impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+        Ok(self.0.clone())
     }
 }
+
+#[derive(Debug)]
+struct Client(legacy::Client<HttpsConnector<legacy::connect::HttpConnector>, HttpRequestBody>);
 
 #[async_trait]
 impl HttpService for Client {
