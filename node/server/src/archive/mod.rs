@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! archiver  the leader's tasks;  shipper: uploads the log;  base: streams a backup to and from the archive
-//! replay    applies archived entries outside Raft;  follower: fetches them
+//! replay    applies archived entries outside Raft;  follower: fetches them;  poll_schedule: says when
 //! standby   keeps a follower current, and turns it into the first state of a cluster
 //! failover  whether a standby could take over now
 //! ```
@@ -11,6 +11,7 @@ mod archiver;
 mod base;
 mod failover;
 mod follower;
+mod poll_schedule;
 mod replay;
 mod shipper;
 mod standby;

@@ -16,16 +16,14 @@ use tracing::{info, warn};
 use util::env::{self, Instant};
 
 use super::follower::Follower;
+use super::poll_schedule::PollSchedule;
 use super::{FailoverMonitor, Replay, shown_date};
 use crate::restore::check_budget;
 use crate::{Node, formation};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a joining node waits for the follower, which may be loading a base.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// Only a listing tells a deleted segment from one that is yet to come, and it costs as much as a dozen reads.
-const POLLS_PER_LISTING: u32 = 30;
 /// An idle cluster uploads once a minute, and counts as failing when it is 20 s behind.
 const AGE_MAX_MS: u64 = 80_000;
 const UNCONFIRMED_BUFFERS: &str = "the handover has not confirmed that the buffers of flows were empty: keep the old \
@@ -138,16 +136,16 @@ impl Standby {
 
     /// Follows the archive while the node is a standby, and then deletes what is left of that.
     pub(crate) async fn follow(self: Arc<Self>, node: Arc<Node>) {
-        let mut polls = 0;
+        let mut schedule = PollSchedule::new(env::now());
         while node.is_standby() && !node.lifecycle().is_stopping() {
             let mut follower = self.follower.lock().await;
             let began = env::now();
-            polls = (polls + 1) % POLLS_PER_LISTING;
             // A node that was down during the promotion joins without loading a base first.
             let may_join = node.config().cluster.expect > 0 && node.formation.survey().is_none();
             let result = if may_join || node.formation.is_forming() {
                 Ok(false)
-            } else if follower.replay.is_none() || polls == 0 || self.progress().error.is_some() {
+            } else if follower.replay.is_none() || schedule.is_listing_due(began) {
+                schedule.note_listing(began);
                 follower.catch_up(None).await.map(|()| false)
             } else {
                 follower.poll().await
@@ -160,10 +158,10 @@ impl Standby {
                 warn!(error, "the standby cannot follow the archive; retrying");
             }
             self.progress.lock().update(until_ms, is_final, error);
-            if !matches!(result, Ok(true)) {
+            if let Some(pause) = schedule.pause_after(&result, env::now()) {
                 // Backs off in proportion to a download that was in vain.
                 let wasted = if until_ms.is_none() { env::now() - began } else { Duration::ZERO };
-                tokio::time::sleep((4 * wasted).clamp(POLL_INTERVAL, BACKOFF_MAX)).await;
+                tokio::time::sleep((4 * wasted).clamp(pause, BACKOFF_MAX)).await;
             }
         }
         if let Err(error) = self.follower.lock().await.clear().await {
