@@ -6,11 +6,14 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use server::{Node, REMOVED};
 
 use super::cluster::status::{NO_LEASE, cluster_health};
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::request::Query;
 use crate::{ErrorKind, Health, Liveness, Readiness, Startup};
 
 /// Replaces the reasons for callers from other machines.
@@ -42,11 +45,21 @@ pub async fn startupz(
     probe_response(caller, not_started(&node), |started, reasons| Startup { started, reasons })
 }
 
+/// Ignores unknown parameters, which load balancers may add to a health check.
+#[derive(Deserialize, JsonSchema)]
+pub struct ReadinessQuery {
+    /// Also pass on a standby that has loaded the archive, for rolling restarts.
+    standby: Option<bool>,
+}
+
 pub async fn readyz(
     State(node): State<Arc<Node>>,
     caller: Extension<Caller>,
+    Query(query): Query<ReadinessQuery>,
 ) -> (StatusCode, Json<Readiness>) {
-    probe_response(caller, not_ready(&node), |ready, reasons| Readiness { ready, reasons })
+    let is_standby_probe = query.standby == Some(true) && node.is_standby();
+    let reasons = if is_standby_probe { standby_not_ready(&node) } else { not_ready(&node) };
+    probe_response(caller, reasons, |ready, reasons| Readiness { ready, reasons })
 }
 
 pub async fn cluster_healthz(
@@ -101,6 +114,19 @@ fn not_ready(node: &Node) -> Vec<String> {
                 reasons.push("draining".to_owned());
             }
         }
+    }
+    if node.lifecycle().is_stopping() {
+        reasons.push("stopping".to_owned());
+    }
+    reasons
+}
+
+/// Why a rollout should not restart the next standby node yet. A restart discards the replayed state, which may be the
+/// only copy while the bucket is unavailable.
+fn standby_not_ready(node: &Node) -> Vec<String> {
+    let mut reasons = Vec::new();
+    if node.standby().is_none_or(|standby| standby.progress().until_ms.is_none()) {
+        reasons.push("the standby has not loaded the archive yet; see `rookery archive status`".to_owned());
     }
     if node.lifecycle().is_stopping() {
         reasons.push("stopping".to_owned());
