@@ -55,6 +55,13 @@ groups:
           severity: warning
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the other nodes' by {{ $value | humanizeDuration }}. Check its time synchronization."
+      - alert: RookeryTimestampsAhead
+        expr: max by (job) (rookery_stream_timestamps_ahead_seconds) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Stream timestamps are {{ $value | humanizeDuration }} ahead of the date, because the clocks were set back. Replay streams by offset, not by time."
       - alert: RookeryAppliedLate
         expr: histogram_quantile(0.99, sum by (job, le) (rate(rookery_applied_everywhere_duration_seconds_bucket[5m]))) > 0.5
         for: 5m

@@ -25,6 +25,7 @@ mod bad_input;
 mod bridge;
 mod cli;
 mod clients;
+mod clock_steps;
 mod configuration;
 mod connecting;
 mod copies;

@@ -71,6 +71,12 @@ const KINDS: &[Kind] = &[
         "how-to/troubleshooting.md#clock-skew",
     ),
     shared(
+        "timestamps_ahead",
+        Warning,
+        "Stream timestamps are more than 2 s ahead of the date, because the clocks were set back.",
+        "how-to/troubleshooting.md#timestamps-are-ahead",
+    ),
+    shared(
         "disk_full",
         Critical,
         "A node rejects writes for lack of disk space.",

@@ -102,6 +102,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
     alarms.extend(clock(node));
+    alarms.extend(timestamps(member));
     alarms.extend(certificates(node));
     alarms.extend(flows(node));
     alarms.extend(tenants(member));
@@ -309,6 +310,13 @@ fn clock(node: &Node) -> Option<Alarm> {
     let text = format!("{}: {}", node.info().name, node.clock_skew().trouble()?);
     let help = "check its time synchronization, for example with `timedatectl` or `chronyc tracking`";
     Some(warning("clock_skew", text, help).at(node.clock_skew().ms() as f64 / 1e3))
+}
+
+fn timestamps(member: &Member) -> Option<Alarm> {
+    let ahead_s = member.broker.node.timestamps_ahead_ms() / 1_000;
+    let text = format!("stream timestamps are {} ahead of the date, which was set back", lasting(ahead_s));
+    let help = "replay streams by offset, not by time, until the date catches up or every stream is empty";
+    (ahead_s > 0).then(|| warning("timestamps_ahead", text, help).at(ahead_s as f64))
 }
 
 fn certificates(node: &Node) -> impl Iterator<Item = Alarm> {

@@ -24,6 +24,7 @@ pub(super) struct Cluster {
     members: Vec<(String, bool)>,
     others: Vec<Other>,
     clock_skew_ms: i64,
+    timestamps_ahead_ms: u64,
 }
 
 /// Another member.
@@ -55,6 +56,7 @@ impl Cluster {
             snapshots: member.raft.snapshots(),
             others: others.collect(),
             clock_skew_ms: node.clock_skew().ms(),
+            timestamps_ahead_ms: member.broker.node.timestamps_ahead_ms(),
             member,
             status,
             counts,
@@ -136,6 +138,11 @@ pub(super) const FAMILIES: &[Entry] = &[
         "rookery_clock_skew_seconds",
         "How far this node's wall clock is ahead of the cluster's median; negative if behind",
         |c, to| to.set(c.clock_skew_ms as f64 / 1e3),
+    ),
+    Entry::gauge(
+        "rookery_stream_timestamps_ahead_seconds",
+        "How far stream timestamps are ahead of the date after the clocks were set back",
+        |c, to| to.set(c.timestamps_ahead_ms as f64 / 1e3),
     ),
     Entry::gauge("rookery_committed_index", "Last Raft log index known to be committed", |c, to| {
         to.set(c.status.committed.unwrap_or(0));

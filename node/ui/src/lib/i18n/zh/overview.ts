@@ -69,6 +69,10 @@ const texts: typeof en = {
       `${node} 的时钟比其他节点${(value ?? 0) > 0 ? '快' : '慢'} ${Math.abs(value ?? 0).toFixed(1)} 秒`,
       '请检查其时间同步，例如使用 `timedatectl` 或 `chronyc tracking`',
     ],
+    timestamps_ahead: ({ value }) => [
+      `时钟被回拨，流的时间戳比当前时间超前 ${Math.round(value ?? 0)} 秒`,
+      '在时间追上或所有流清空之前，请按偏移量而不是按时间回放',
+    ],
     node_lags: ({ node, value }) => [
       `${node} 还有 ${value} 条 Raft 日志尚未应用`,
       '它可能刚刚启动、正在追赶，也可能过慢：请检查其 CPU 和磁盘',
