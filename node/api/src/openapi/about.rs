@@ -34,7 +34,8 @@ this with a quorum within 5 seconds answers 503.
 
 The endpoints marked with ‡ (`x-without-lease`) are served regardless, for troubleshooting and recovery. If their response
 may be stale, it has the header `Rookery-Stale: true`. Such a node cannot rule out that an API key was revoked, so it
-accepts keys only for those that need the `viewer` role. The Unix socket, `api.token` and single sign-on work for all.
+accepts keys only for metrics, the status of the cluster, its nodes and its archive, the CA, the log filter and this
+document. The Unix socket, `api.token` and single sign-on outside tenants work for all.
 
 ## Pagination
 
