@@ -102,6 +102,7 @@ mod rebalance;
 mod recover;
 mod retained;
 mod retained_api;
+mod reused_names;
 mod rivals;
 mod routes;
 mod sender_stamps;
