@@ -7,10 +7,11 @@ use connectors::{Batching, Connector, Item, NAMES, Target};
 use mqtt::{Tenant, topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
-use sql::{Failed, Input, Row, Rows, Source, Statement, Template};
+use sql::{Failed, Input, OutputRow, Rows, Source, Statement, Template};
 use state::QueueOptions;
 
 use super::inflow::Inlet;
+use super::row_id::Numbering;
 use super::tenancy::{external_name, mount, split_name};
 use super::{QueuePolicy, Republish, backlog_report};
 
@@ -238,19 +239,25 @@ impl Checked {
     /// # Errors
     /// The statement cannot be evaluated for it, or for any of its elements.
     pub fn items(&self, input: &Input<'_>) -> Result<Items, Failed> {
-        self.items_of(input, self.statement.evaluate(input)?)
+        self.items_of(input, self.statement.evaluate(input)?, Numbering::ByElement)
     }
 
-    pub(crate) fn items_of(&self, input: &Input<'_>, rows: Rows) -> Result<Items, Failed> {
-        for row in rows.iter().flatten().filter(|row| row.size_bytes() > SMALL_ROW_BYTES) {
+    pub(crate) fn items_of(
+        &self,
+        input: &Input<'_>,
+        rows: Rows,
+        numbering: Numbering,
+    ) -> Result<Items, Failed> {
+        let sound = rows.iter().flatten().map(|output| &output.row);
+        for row in sound.filter(|row| row.size_bytes() > SMALL_ROW_BYTES) {
             self.templates.iter().try_for_each(|template| template.check_size(row)).map_err(Failed)?;
         }
         let (topic, client_id): (Arc<str>, Arc<str>) = (input.topic.into(), input.client_id.into());
         let properties: Arc<[u8]> = input.properties.into();
         let tenant: Option<Tenant> =
             input.origin_tenant().filter(|_| self.tenant.is_none()).and_then(|name| name.parse().ok());
-        let item = |at: usize, row: Row| Item {
-            id: if at == 0 { input.id.into() } else { format!("{}.{at}", input.id).into() },
+        let item = |ordinal: usize, OutputRow { row, position }| Item {
+            id: numbering.row_id(input.id, ordinal, &position),
             key: match &self.order_by {
                 Some(template) => template.render(&row).into(),
                 None => client_id.clone(),

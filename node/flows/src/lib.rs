@@ -22,6 +22,7 @@ mod plan;
 mod publish;
 mod queue;
 mod republish;
+mod row_id;
 mod schemas;
 mod shares;
 mod sparkplug;

@@ -225,6 +225,7 @@ pub struct ScriptedCluster {
     pub enqueued: Mutex<Vec<Arc<Message>>>,
     pub buried: Mutex<Vec<FlowLetter>>,
     pub buried_max: Mutex<Option<usize>>,
+    pub upgraded_at_ms: AtomicU64,
 }
 
 struct Never;
@@ -293,6 +294,10 @@ impl Cluster for ScriptedCluster {
     ) -> BoxFuture<'static, Result<(), String>> {
         self.enqueued.lock().extend(messages);
         Box::pin(ready(Ok(())))
+    }
+
+    fn has_sequential_row_ids(&self, _: &str, at_ms: u64) -> bool {
+        at_ms < self.upgraded_at_ms.load(Ordering::Relaxed)
     }
 
     fn user_of(&self, _: &str) -> Option<Arc<str>> {

@@ -96,6 +96,9 @@ pub trait Cluster: Send + Sync {
     /// receives cannot be filtered, and must not be overtaken by what is appended to the queue.
     fn has_queues(&self) -> bool;
 
+    /// Whether a message received at `at_ms` predates row IDs by array element. The answer is the same on every node.
+    fn has_sequential_row_ids(&self, flow: &str, at_ms: u64) -> bool;
+
     /// Appends all of these messages to the queue, or none.
     fn enqueue(
         &self,

@@ -27,6 +27,6 @@ pub use error::{SyntaxError, Warning};
 pub use input::Input;
 pub use protobuf::{FieldDescription, Schema};
 pub use sparkplug::{Births, metric_table, rebirth_request};
-pub use statement::{Failed, Rows, Source, Statement};
+pub use statement::{Failed, OutputRow, Rows, Source, Statement};
 pub use template::{Template, TemplateError};
 pub use value::{Row, Value};

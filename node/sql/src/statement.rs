@@ -27,8 +27,17 @@ impl From<Exceeded> for Failed {
     }
 }
 
-/// The rows of a message. An element that fails keeps its place, so that the others keep their IDs once it is repaired.
-pub type Rows = Vec<Result<Row, Failed>>;
+/// A row, and the array element that produced it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OutputRow {
+    pub row: Row,
+    /// The element's index in each expanded array, outermost first, without trailing zeros. Elements that are filtered
+    /// out or fail still count, so it does not depend on the columns or the condition.
+    pub position: Box<[usize]>,
+}
+
+/// The rows of a message. An element that fails keeps its place, so that the others keep theirs once it is repaired.
+pub type Rows = Vec<Result<OutputRow, Failed>>;
 
 /// One SELECT or FOREACH.
 #[derive(Clone, Debug)]
@@ -68,6 +77,11 @@ impl Statement {
     /// Whether it decodes a binary format. A message for which its condition fails is then a dead letter.
     pub fn decodes(&self) -> bool {
         !self.0.message_types.is_empty() || self.decodes_sparkplug()
+    }
+
+    /// Whether it has `UNNEST` or `FOREACH`, so that a message can produce several rows.
+    pub fn expands_arrays(&self) -> bool {
+        !self.0.arrays.is_empty()
     }
 
     /// Whether it needs [`Input::births`].
@@ -124,7 +138,7 @@ impl Statement {
     /// # Errors
     /// The statement cannot be evaluated for this message, or for one of its elements.
     pub fn rows(&self, input: &Input<'_>) -> Result<Vec<Row>, Failed> {
-        self.evaluate(input)?.into_iter().collect()
+        self.evaluate(input)?.into_iter().map(|output| Ok(output?.row)).collect()
     }
 
     /// Like [`Self::rows`], but each element of an array fails by itself.

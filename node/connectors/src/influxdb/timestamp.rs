@@ -38,10 +38,10 @@ pub fn of(
 }
 
 /// Nanoseconds within the millisecond. IDs look like `ORIGIN-INDEX[.ROW]`. A plain hash would collide among a thousand
-/// rows; with the counters, neighbouring rows never do.
+/// rows; with the counters, neighbouring rows never do. In nested arrays, that holds within each innermost array.
 fn offset(id: &str) -> u64 {
     let (message, row) =
-        id.split_once('.').and_then(|(id, row)| Some((id, row.parse().ok()?))).unwrap_or((id, 0));
+        id.rsplit_once('.').and_then(|(id, row)| Some((id, row.parse().ok()?))).unwrap_or((id, 0));
     let counted = message.rsplit_once('-');
     let counted = counted.and_then(|(origin, index)| Some((origin, u64::from_str_radix(index, 16).ok()?)));
     let (origin, index) = counted.unwrap_or((message, 0));

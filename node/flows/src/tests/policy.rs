@@ -1,6 +1,6 @@
 //! The error policy, and what a worker does with the messages that it cannot deliver. In virtual time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -232,6 +232,53 @@ async fn an_element_that_cannot_be_evaluated_costs_no_other_row() {
         assert_eq!(taken, ["1-1-0.1 4"]);
     }
     process.die();
+}
+
+fn unnest(condition: &str) -> impl FnOnce(&mut Definition, &mut Checked) {
+    let sql = format!(r#"SELECT n FROM "t" CROSS JOIN UNNEST(payload.all) AS n WHERE {condition}"#);
+    move |definition, checked| {
+        checked.statement = Statement::parse(&sql).expect("correct");
+        definition.sql = sql;
+    }
+}
+
+/// Sends the elements 6 to 9, of which the target rejects 8, and redrives the message under the second condition. Returns
+/// the rows of a table with a unique key.
+async fn table_after_redrive(conditions: [&str; 2], upgraded_at_ms: u64) -> Vec<String> {
+    let target = Target::new(1, 10, [Answer::Refuse("8")]);
+    let (process, _dir) = start(&target, unnest(conditions[0]));
+    process.cluster.upgraded_at_ms.store(upgraded_at_ms, Ordering::Relaxed);
+    let id = waiting(process.keeper.origin(), 0, "").id;
+    process
+        .flow
+        .queue
+        .push(Waiting::matched(id, Arc::new(arrival(message("t", r#"{"all": [6, 7, 8, 9]}"#)))));
+    process.wait_until_all_is_done().await;
+    let letter = process.cluster.buried.lock().pop().expect("a dead letter");
+
+    process.plan.send_replace(plan(&target, unnest(conditions[1])));
+    process.flow.queue.push(envelope::open(&process.flow.client_id, Id::default(), 0, letter.message));
+    process.wait_until_all_is_done().await;
+    process.die();
+    let mut table = BTreeMap::new();
+    for item in target.taken.lock().iter() {
+        table.entry(item.id.clone()).or_insert_with(|| number(item));
+    }
+    table.iter().map(|(id, n)| format!("{id} {n}")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_condition_does_not_shift_row_ids() {
+    for conditions in [["true", "n > 6"], ["n > 6", "true"], ["n <> 7", "n <> 6"]] {
+        let table = table_after_redrive(conditions, 0).await;
+        assert_eq!(table, ["1-1-0 6", "1-1-0.1 7", "1-1-0.2 8", "1-1-0.3 9"], "{conditions:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_from_before_the_upgrade_keeps_its_sequential_row_ids() {
+    let table = table_after_redrive(["n > 6", "n >= 7"], 1_001).await;
+    assert_eq!(table, ["1-1-0 7", "1-1-0.1 8", "1-1-0.2 9"]);
 }
 
 #[tokio::test(start_paused = true)]

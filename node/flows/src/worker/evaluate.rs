@@ -13,6 +13,7 @@ use util::env;
 use super::Failure;
 use crate::plan::Plan;
 use crate::publish::TOO_MANY_HOPS;
+use crate::row_id::Numbering;
 use crate::sparkplug::Candidates;
 use crate::{Checked, Waiting};
 
@@ -104,8 +105,9 @@ impl Evaluator {
         turn: &mut Turn,
         plan: &Arc<Plan>,
         waiting: &Waiting,
+        numbering: Numbering,
     ) -> (Evaluated, Option<OwnedSemaphorePermit>) {
-        let evaluated = self.run(turn, plan, waiting).await;
+        let evaluated = self.run(turn, plan, waiting, numbering).await;
         if evaluated.bytes() <= OVERSIZED_BYTES {
             return (evaluated, None);
         }
@@ -121,10 +123,16 @@ impl Evaluator {
         drop(evaluated);
         turn.release();
         let permit = self.oversized.clone().acquire_owned().await.ok();
-        (self.run(turn, plan, waiting).await, permit)
+        (self.run(turn, plan, waiting, numbering).await, permit)
     }
 
-    async fn run(&self, turn: &mut Turn, plan: &Arc<Plan>, waiting: &Waiting) -> Evaluated {
+    async fn run(
+        &self,
+        turn: &mut Turn,
+        plan: &Arc<Plan>,
+        waiting: &Waiting,
+        numbering: Numbering,
+    ) -> Evaluated {
         let permit = turn.next(&self.running).await;
         let (plan, waiting) = (plan.clone(), waiting.clone());
         let memory_bytes = self.memory_bytes.clone();
@@ -133,7 +141,8 @@ impl Evaluator {
             let began = env::now();
             let bytes = waiting.arrival.size_bytes() * EVALUATION_BYTES_PER_BYTE;
             memory_bytes.fetch_add(bytes, Relaxed);
-            let evaluated = plan.sending().and_then(|checked| evaluate(&plan, checked, &waiting, false));
+            let evaluated =
+                plan.sending().and_then(|checked| evaluate(&plan, checked, &waiting, numbering, false));
             memory_bytes.fetch_sub(bytes, Relaxed);
             (evaluated.expect("a plan that sends, and no inline budget"), began.elapsed(), permit)
         })
@@ -145,8 +154,13 @@ impl Evaluator {
 }
 
 /// `None`: too expensive for the async runtime.
-pub(super) fn inline(plan: &Plan, checked: &Checked, waiting: &Waiting) -> Option<Evaluated> {
-    evaluate(plan, checked, waiting, true)
+pub(super) fn inline(
+    plan: &Plan,
+    checked: &Checked,
+    waiting: &Waiting,
+    numbering: Numbering,
+) -> Option<Evaluated> {
+    evaluate(plan, checked, waiting, numbering, true)
 }
 
 /// Whether this flow is a bridge that the message has passed too often.
@@ -158,7 +172,13 @@ fn has_exhausted_seal(plan: &Plan, checked: &Checked, provenance: &Provenance) -
     sealer.is_some_and(|sealer| provenance.has_passed_bridges(sealer, limit))
 }
 
-fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) -> Option<Evaluated> {
+fn evaluate(
+    plan: &Plan,
+    checked: &Checked,
+    waiting: &Waiting,
+    numbering: Numbering,
+    is_inline: bool,
+) -> Option<Evaluated> {
     let (statement, arrival) = (&checked.statement, &*plan.view(&waiting.arrival));
     let (id, fields) = (waiting.id.to_string(), arrival.fields());
     let candidates = plan.births.as_deref().map(|store| Candidates::find(store, &plan.context.flow, waiting));
@@ -180,7 +200,7 @@ fn evaluate(plan: &Plan, checked: &Checked, waiting: &Waiting, is_inline: bool) 
             });
         }
     };
-    let mut items = match checked.items_of(&input, rows) {
+    let mut items = match checked.items_of(&input, rows, numbering) {
         Ok(items) => items,
         Err(failed) => return Some(Evaluated::Failed(failed.to_string())),
     };

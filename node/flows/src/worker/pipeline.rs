@@ -19,6 +19,7 @@ use crate::flow::Flow;
 use crate::inflow::Inlet;
 use crate::plan::Plan;
 use crate::publish::TOO_MANY_HOPS;
+use crate::row_id::Numbering;
 use crate::{Checked, Destination, Waiting, WorkerQueue};
 
 /// Connections are closed when there was nothing to send for so long.
@@ -192,14 +193,15 @@ impl<'a> Pipeline<'a> {
     async fn evaluate(&self, turn: &mut Turn) {
         let mut count = 0;
         while let Some((number, waiting)) = self.unevaluated() {
-            let (evaluated, permit) = match evaluate::inline(self.plan, self.checked, &waiting) {
+            let numbering = self.numbering_of(&waiting);
+            let (evaluated, permit) = match evaluate::inline(self.plan, self.checked, &waiting, numbering) {
                 Some(evaluated) => {
                     turn.release();
                     (evaluated, None)
                 }
                 None => {
                     self.changed.notify_waiters();
-                    self.services.evaluator.offload(turn, self.plan, &waiting).await
+                    self.services.evaluator.offload(turn, self.plan, &waiting, numbering).await
                 }
             };
             self.count(&waiting, &evaluated);
@@ -237,6 +239,13 @@ impl<'a> Pipeline<'a> {
         if count > 0 {
             self.changed.notify_waiters();
         }
+    }
+
+    fn numbering_of(&self, waiting: &Waiting) -> Numbering {
+        // Without arrays the two agree, which saves a lock on the replicated state.
+        let is_sequential = self.checked.statement.expands_arrays()
+            && self.services.cluster.has_sequential_row_ids(&self.flow.name, waiting.arrival.at_ms);
+        if is_sequential { Numbering::Sequential } else { Numbering::ByElement }
     }
 
     fn expiry_of(&self, waiting: &Waiting) -> Option<Instant> {

@@ -326,6 +326,10 @@ impl Cluster for Queues {
         })
     }
 
+    fn has_sequential_row_ids(&self, flow: &str, at_ms: u64) -> bool {
+        self.0.broker.state().cluster().has_sequential_row_ids(flow, at_ms)
+    }
+
     fn births(&self) -> Option<Arc<dyn BirthStore>> {
         Some(Arc::new(ReplicatedBirths(self.0.broker.clone())))
     }

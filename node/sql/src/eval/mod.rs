@@ -20,7 +20,8 @@ use crate::members::Found;
 use crate::parse::syntax::Span;
 use crate::plan::{Expr, Plan};
 use crate::val::Val;
-use crate::{Failed, Input, Rows, Source, Value};
+use crate::value::ALLOCATION;
+use crate::{Failed, Input, OutputRow, Rows, Source, Value};
 
 /// The work of visiting an element of an array.
 const ELEMENT_WORK: usize = 100;
@@ -50,10 +51,26 @@ struct Context<'a> {
 /// The elements that expressions are about, and the columns that are known of their row.
 struct Frame<'f> {
     element: Option<&'f Value>,
+    /// The index of the element in its array.
+    index: usize,
     outer: Option<&'f Frame<'f>>,
     /// How many elements are around this one.
     level: usize,
     columns: Vec<OnceCell<Value>>,
+}
+
+impl Frame<'_> {
+    /// See [`OutputRow::position`].
+    fn position(&self, budget: &Budget) -> Result<Box<[usize]>, Exceeded> {
+        let frames = std::iter::successors(Some(self), |frame| frame.outer).take(self.level);
+        let mut position: Vec<usize> =
+            frames.map(|frame| frame.index).skip_while(|index| *index == 0).collect();
+        position.reverse();
+        if !position.is_empty() {
+            budget.hold(ALLOCATION + size_of_val(&*position))?;
+        }
+        Ok(position.into())
+    }
 }
 
 /// Takes what a row is made of, or why an element has no row.
@@ -105,7 +122,7 @@ pub fn rows(plan: &Plan, input: &Input<'_>, budget: &Budget) -> Result<Rows, Fai
     run(plan, input, budget, &mut |context, frame| {
         let mark = budget.mark();
         let row = match frame {
-            Ok(frame) => Ok(context.row(frame)?),
+            Ok(frame) => Ok(OutputRow { row: context.row(frame)?, position: frame.position(budget)? }),
             Err(failed) => budget.hold(failed.0.capacity()).map(|()| Err(failed))?,
         };
         budget.push(&mut rows, row)?;
@@ -134,6 +151,7 @@ impl<'a> Context<'a> {
         let columns = if self.plan.keeps_columns { self.plan.columns.len() } else { 0 };
         Frame {
             element,
+            index: 0,
             outer,
             level: outer.map_or(0, |outer| outer.level + 1),
             columns: (0..columns).map(|_| OnceCell::new()).collect(),
@@ -157,8 +175,11 @@ impl<'a> Context<'a> {
         let mark = self.budget.mark();
         if let Val::List(elements) = self.eval(array, frame)?.parsed(self.budget) {
             let has_gaps = number == 0 && self.plan.expanded_metrics.is_some();
-            for element in elements.iter().filter(|element| !(has_gaps && matches!(element, Value::Null))) {
-                let inner = self.frame(Some(element), Some(frame));
+            for (index, element) in elements.iter().enumerate() {
+                if has_gaps && matches!(element, Value::Null) {
+                    continue;
+                }
+                let inner = Frame { index, ..self.frame(Some(element), Some(frame)) };
                 self.budget.spend(ELEMENT_WORK + size_of_val(&*inner.columns))?;
                 let before = self.budget.mark();
                 let next = match self.each(number + 1, &inner, found) {

@@ -351,3 +351,33 @@ fn functions_at_their_edges() {
         assert_eq!(value(expression), Ok(expected), "{expression}");
     }
 }
+
+#[test]
+fn the_position_of_a_row_does_not_depend_on_what_other_elements_produce() {
+    let input =
+        sample(br#"{"rooms": [{"beds": [1, 2], "n": 0}, {"beds": [], "n": 1}, {"beds": [0, 3], "n": 1}]}"#);
+    let all: [(&str, &[usize]); 4] = [("1", &[]), ("2", &[0, 1]), ("0", &[2]), ("3", &[2, 1])];
+    for (beds, condition, kept) in [
+        ("room.beds", "true", "1203"),
+        ("room.beds", "bed > 1", "23"),
+        ("room.beds", "room.n = 1", "03"),
+        ("room.beds", "6 div bed > 0", "123"),
+        ("CASE WHEN 1 div room.n = 1 THEN room.beds END", "true", "03"),
+    ] {
+        let sql = format!(
+            r##"SELECT bed FROM "#" CROSS JOIN UNNEST(payload.rooms) AS room CROSS JOIN UNNEST({beds}) AS bed
+                WHERE {condition}"##
+        );
+        let rows = Statement::parse(&sql).expect("a statement").evaluate(&input).expect("rows");
+        let actual: Vec<_> = rows
+            .iter()
+            .flatten()
+            .map(|output| {
+                (output.row.get("bed").expect("a column").to_text().into_owned(), &*output.position)
+            })
+            .collect();
+        let expected = all.iter().filter(|(bed, _)| kept.contains(*bed));
+        let expected: Vec<_> = expected.map(|(bed, position)| ((*bed).to_owned(), *position)).collect();
+        assert_eq!(actual, expected, "{sql}");
+    }
+}

@@ -184,7 +184,9 @@ fn outcomes(sql: &str, payload: &[u8], births: &[&[u8]]) -> String {
     let statement = Statement::parse(sql).expect("a statement");
     assert_eq!(statement.matches(&input), Ok(true));
     let rows = statement.evaluate(&input).expect("some sound rows");
-    rows.iter().map(|row| row.as_ref().map_or("!".into(), |row| row.get("v").expect("v").to_text())).collect()
+    rows.iter()
+        .map(|row| row.as_ref().map_or("!".into(), |it| it.row.get("v").expect("v").to_text()))
+        .collect()
 }
 
 #[test]

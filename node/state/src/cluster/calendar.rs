@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::Cluster;
 use super::nodes::EpochId;
+use super::row_ids::RowIdCutover;
 use crate::NodeId;
 
 /// A wall clock within this of the agreed date is used as it is. An offset is only as exact as the node's estimate of the
@@ -72,8 +73,12 @@ impl Cluster {
         }
     }
 
-    /// Whether the node has to report this reading, because it has reported none yet, or its wall clock has moved.
+    /// Whether the node has to report this reading, because it has reported none yet, its wall clock has moved, or an
+    /// upgrade needs a date.
     pub fn lacks_wall_clock(&self, node: NodeId, wall_ms: u64, clock_ms: u64) -> bool {
+        if self.row_id_cutover == RowIdCutover::AwaitsDate {
+            return true;
+        }
         let reported =
             self.nodes.epoch_id_of(node).and_then(|epoch_id| self.calendar.offsets_ms.get(&epoch_id));
         self.has_calendar()

@@ -34,7 +34,11 @@ impl Cluster {
         let all_understand = self.nodes.live().all(|(.., info)| info.feature_level >= level);
         if all_understand && level > self.feature_level {
             let normalized_before = self.normalizes_member_names();
+            let numbered_by_element = self.numbers_rows_by_element();
             self.feature_level = level;
+            if !numbered_by_element && self.numbers_rows_by_element() {
+                self.begin_row_id_cutover();
+            }
             if !normalized_before && self.normalizes_member_names() {
                 self.settings.groups.follow_normalized_names();
             }
@@ -314,6 +318,11 @@ impl Cluster {
     /// A session remembers a digest of each unreleased QoS 2 publish of its client.
     #[inline]
     pub(crate) fn keeps_publish_digests(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
+    /// A flow's row IDs depend on the array element, except for messages that predate the upgrade.
+    pub(crate) fn numbers_rows_by_element(&self) -> bool {
         self.feature_level >= V0_4
     }
 

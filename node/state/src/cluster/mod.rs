@@ -13,6 +13,7 @@ pub(crate) mod over_share;
 pub(crate) mod pressure;
 pub(crate) mod rates;
 pub(crate) mod rebalance;
+pub(crate) mod row_ids;
 pub(crate) mod settings;
 pub(crate) mod state_budget;
 pub(crate) mod tenants;
@@ -46,6 +47,7 @@ pub struct Cluster {
     pub(crate) identity: crate::ClusterIdentity,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
+    pub(crate) row_id_cutover: row_ids::RowIdCutover,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.
     pub(crate) births: crate::BirthRegistry,
     /// Chunks of commands whose last chunk is still missing, by the epoch that sent them. Only of epochs that

@@ -203,6 +203,7 @@ fields! {
         20 => credit since V0_4,
         21 => starved_users since V0_4,
         22 => identity since V0_4,
+        23 => row_id_cutover since V0_4,
     }
     GroupCursor {}
     History {}

@@ -83,6 +83,7 @@ impl State {
             archive: _,
             identity: _,
             feature_level: _,
+            row_id_cutover: _,
         } = cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),

@@ -333,6 +333,7 @@ impl State {
                 let (date, was_monotonic) = (&mut self.queues.feeds.date, cluster.has_monotonic_timestamps());
                 cluster.wall_clock_read(cx.epoch_id, wall_ms, clock_ms);
                 date.report = DateReport { wall_ms: cluster.date_ms(wall_ms, clock_ms), clock_ms };
+                cluster.date_row_id_cutover(date.report.wall_ms);
                 date.correct_if(cluster.clock_ms(), || !was_monotonic && cluster.has_monotonic_timestamps());
             }
             Command::Reseed { seed, is_clock_step } => {

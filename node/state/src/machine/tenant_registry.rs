@@ -112,6 +112,7 @@ impl State {
             drains: _,
             rebalance: _,
             pressures: _,
+            row_id_cutover: _,
         } = cluster;
         let is_own = |key: QuotaKey<'_>| key.tenant_name() == Some(tenant.name());
 

@@ -148,6 +148,7 @@ impl Loader {
             publish_rates,
             births_revision,
             fencing_tokens,
+            row_id_cutover,
             calendar,
             downtime_ms,
             retired_tenants,
@@ -167,6 +168,7 @@ impl Loader {
         cluster.clock.downtime_ms = downtime_ms;
         cluster.calendar = calendar;
         cluster.drains = drains;
+        cluster.row_id_cutover = row_id_cutover;
         cluster.state_budgets = state_budgets;
         cluster.rebalance = rebalance;
         cluster.publish_rates = publish_rates;

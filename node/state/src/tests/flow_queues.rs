@@ -165,3 +165,28 @@ fn commands_for_a_removed_flow_do_not_reach_its_namesake() {
         assert_eq!(rig.run(1, route(added)), Outcome::Ok);
     }
 }
+
+#[test]
+fn only_messages_that_an_upgraded_flow_received_earlier_have_sequential_row_ids() {
+    const UPGRADED_MS: u64 = 1_800_000_000_000;
+    let sequential = |state: &State, flow| {
+        [UPGRADED_MS - 1, UPGRADED_MS + 60_000]
+            .map(|at_ms| state.cluster().has_sequential_row_ids(flow, at_ms))
+    };
+    let date = |wall_ms| Command::Date(DateReport { wall_ms, clock_ms: 0 });
+    let mut rig = Rig::at(V0_3).with_nodes(1);
+    rig.run(1, set_flow());
+    rig.run(1, date(UPGRADED_MS));
+    assert_eq!(sequential(&rig.state, "f"), [true, true], "an older node may take over");
+
+    rig.raise(FEATURE_LEVEL);
+    assert_eq!(sequential(&rig.state, "f"), [true, true]);
+    assert!(rig.state.cluster().lacks_wall_clock(1, UPGRADED_MS, 0));
+    rig.run(1, date(UPGRADED_MS));
+    assert!(!rig.state.cluster().lacks_wall_clock(1, UPGRADED_MS, 0));
+    rig.run(1, date(UPGRADED_MS + 3_600_000));
+    rig.run(1, Command::Settings(Change::SetFlow { name: "new".into(), text: "{}".into(), expected: None }));
+    let state = restored(&rig.state);
+    assert_eq!(sequential(&state, "f"), [true, false]);
+    assert_eq!(sequential(&state, "new"), [false, false]);
+}
