@@ -15,6 +15,7 @@ use cluster_tests::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::access::CHEAP;
+use crate::flows::{flow, status};
 use crate::streams::{get, property, put, refusal, subscriber};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -265,4 +266,34 @@ fn every_acknowledged_job_is_finished_or_dead_although_nodes_are_killed() {
     let dead: BTreeSet<u64> = letters.iter().filter_map(|letter| letter["job_id"].as_u64()).collect();
     assert_eq!(dead, rejected.try_iter().collect(), "every attempt at a job has the id of its dead letter");
     assert_eq!(finished.try_iter().collect::<BTreeSet<_>>(), (0..300).filter(|n| !is_poison(*n)).collect());
+}
+
+#[test]
+fn a_small_row_of_a_flow_does_not_overtake_one_that_a_full_queue_refused() {
+    let cluster = Cluster::start_with(1, PATIENT);
+    let (api, at) = (cluster.api(1), cluster.mqtt(1));
+    declare(api, json!({ "max_bytes": 3_000 }));
+    flow(
+        api,
+        &[
+            "add",
+            "orders",
+            r#"SELECT payload FROM "orders""#,
+            "--to",
+            "topic:jobs/new",
+            "--guarantee",
+            "cluster",
+        ],
+    );
+    // The backlog then goes out as one batch.
+    flow(api, &["pause", "orders"]);
+    let orders = ["a".repeat(2_000), "b".repeat(2_000), "c".to_owned()];
+    let mut till = connect(at, &Options::v5(&fresh("till")));
+    for order in &orders {
+        assert_eq!(till.publish("orders", order, 1).expect("PUBACK"), 0);
+    }
+    flow(api, &["resume", "orders"]);
+    eventually("a row is refused", TIMEOUT, || status(api, "orders")["last_error"].is_string().then_some(()));
+    let mut worker = subscriber(at, &Options::v5(&fresh("worker")), "$queue/jobs", 1);
+    assert_eq!(worker.texts(orders.len(), TIMEOUT).expect("jobs"), orders);
 }

@@ -23,6 +23,7 @@ mod publish;
 mod queue;
 mod republish;
 mod row_id;
+mod runs;
 mod schemas;
 mod shares;
 mod sparkplug;

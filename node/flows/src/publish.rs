@@ -10,9 +10,11 @@ use connectors::{HOPS_MAX, Item, Provenance, Report, final_topic};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use mqtt::{Message, QoS, tenant};
 use serde_json::json;
+use state::RunPosition;
 use util::env;
 
 use super::flow::{Flow, FlowIdentity};
+use super::runs::Runs;
 use super::worker::{Deferred, Failure};
 use super::{Arrival, Id, Republish, split_name};
 
@@ -37,7 +39,16 @@ pub enum NotPublished {
 pub trait Publish: Send + Sync {
     /// Publishes a message after those of earlier calls, whichever future is polled first. Completes when a client would
     /// get its acknowledgement.
-    fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>>;
+    fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
+        self.publish_in_run(message, None)
+    }
+
+    /// As [`Self::publish`]. After a temporary refusal, the rest of the run is refused too.
+    fn publish_in_run(
+        &self,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+    ) -> BoxFuture<'static, Result<(), NotPublished>>;
 
     /// Waits until the tenant's rate quota admits a message.
     fn throttle<'a>(&'a self, _tenant: &'a str) -> BoxFuture<'a, ()> {
@@ -67,9 +78,10 @@ impl Flow {
         &self,
         cluster: &dyn Publish,
         message: Arc<Message>,
+        position: Option<RunPosition>,
     ) -> BoxFuture<'static, Result<(), NotPublished>> {
         if cluster.has_flow(&self.name, self.identity) {
-            return cluster.publish(message);
+            return cluster.publish_in_run(message, position);
         }
         // `Never` would make dead letters of the rows.
         std::future::ready(Err(NotPublished::Later("the flow was removed".to_owned()))).boxed()
@@ -97,6 +109,7 @@ impl Republish {
     ) -> (Report, Vec<Deferred>) {
         let (mut report, mut deferred, mut sent) = (Report::new(items.len()), Vec::new(), Vec::new());
         let began = env::now();
+        let mut runs = Runs::new(items, publish.clock_ms());
         for (row, item) in items.iter().enumerate() {
             if let Some(own) = &self.tenant {
                 if env::now() > began + THROTTLED_BATCH_MAX {
@@ -122,12 +135,17 @@ impl Republish {
                     Some(tenant) if blocked.contains(&tenant) => {
                         deferred.push(Deferred { row, tenant, why: None })
                     }
-                    lane => sent.push(flow.publish(publish, message).map(move |result| (row, lane, result))),
+                    lane => {
+                        let position = runs.append(&item.key, lane.clone());
+                        let run = position.as_ref().map(|position| position.run);
+                        let published = flow.publish(publish, message, position);
+                        sent.push(published.map(move |result| (row, lane, run, result)));
+                    }
                 },
             }
         }
-        for (row, lane, result) in join_all(sent).await {
-            match (result, lane) {
+        for (row, lane, run, result) in join_all(sent).await {
+            match (result.map_err(|refusal| runs.cause(run, refusal)), lane) {
                 (Ok(()), _) => report.deliver(row..row + 1),
                 (Err(NotPublished::Never(why)), _) => report.reject(row, why),
                 (Err(NotPublished::TenantFull(why)), Some(tenant)) => {

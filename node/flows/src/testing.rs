@@ -10,7 +10,7 @@ use connectors::{Action, Batching, Connector, Context, Item, Outcome, Report};
 use futures::future::{BoxFuture, pending, ready};
 use mqtt::{Message, QoS};
 use parking_lot::Mutex;
-use state::{FlowLetter, FlowState};
+use state::{FlowLetter, FlowState, RunPosition};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -353,8 +353,20 @@ impl Published {
 }
 
 impl Publish for Published {
-    fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
+    fn publish_in_run(
+        &self,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+    ) -> BoxFuture<'static, Result<(), NotPublished>> {
+        if position.as_ref().is_some_and(RunPosition::follows_refusal) {
+            return Box::pin(ready(Err(NotPublished::Later("held back".to_owned()))));
+        }
         let answer = self.script.lock().pop_front().unwrap_or(Ok(()));
+        if let Some(position) = position
+            && matches!(answer, Err(NotPublished::Later(_) | NotPublished::TenantFull(_)))
+        {
+            position.mark_refused();
+        }
         if answer.is_ok() {
             self.messages.lock().push(message);
             self.changed.notify_one();

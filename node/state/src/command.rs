@@ -289,13 +289,23 @@ pub struct Publish {
     /// The authenticated user who owns a retained message or a `msg-id`. The login may be gone or replaced by the time
     /// this is applied.
     pub user: Option<Arc<str>>,
+    /// The publish is stale if an earlier one of this run was refused, so that it cannot overtake that one.
+    pub run: Option<crate::RunId>,
 }
 
 impl Publish {
     /// An unconditional publish.
     #[inline]
     pub fn new(message: Arc<Message>) -> Self {
-        Self { message, exactly_once: None, or_refuse: false, fence: None, skipped: Vec::new(), user: None }
+        Self {
+            message,
+            exactly_once: None,
+            or_refuse: false,
+            fence: None,
+            skipped: Vec::new(),
+            user: None,
+            run: None,
+        }
     }
 }
 

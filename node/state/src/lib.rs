@@ -110,6 +110,7 @@ pub use cluster::over_share::OverShare;
 pub use cluster::pressure::Pressure;
 pub use cluster::rebalance::distribution::{Distribution, NodeShare};
 pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions, ShedOrder};
+pub use cluster::runs::{RunId, RunPosition};
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;

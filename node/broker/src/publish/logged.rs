@@ -61,6 +61,7 @@ impl Publisher {
                     fence,
                     skipped: skipped.to_vec(),
                     user: user.cloned(),
+                    run: None,
                 };
                 (message, Command::Publish(publish))
             });

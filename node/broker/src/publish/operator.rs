@@ -7,7 +7,8 @@ use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, tenant, topic};
 use state::{
-    ApiCredential, CONSUMER_PREFIX, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, Unchanged,
+    ApiCredential, CONSUMER_PREFIX, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, RunPosition,
+    Unchanged,
 };
 use tokio::sync::oneshot;
 
@@ -36,6 +37,11 @@ pub struct Published {
 }
 
 impl Published {
+    fn is_temporary_refusal(&self) -> bool {
+        let is_final = matches!(self.reason, ReasonCode::NotAuthorized | ReasonCode::TopicNameInvalid);
+        self.reason.is_error() && !is_final
+    }
+
     fn refused(reason: ReasonCode) -> Self {
         Self { matched: false, reason, delayed: None, spares_other_tenants: false }
     }
@@ -46,6 +52,11 @@ impl Published {
             ..Self::refused(reason_code(refusal.cause))
         }
     }
+}
+
+/// The result of a publish whose predecessor in its run was refused.
+fn held_back() -> Published {
+    Published::refused(ReasonCode::QuotaExceeded)
 }
 
 /// Whose turn at the log a message takes: its flow's, or its API key's within the tenant of its topic.
@@ -75,8 +86,26 @@ impl Publisher {
         self: &Arc<Self>,
         message: Arc<Message>,
     ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
+        self.publish_in_run(message, None)
+    }
+
+    /// As [`Self::publish_as_operator`]. After a temporary refusal, the rest of the run is refused too.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: the message may still be published.
+    pub fn publish_in_run(
+        self: &Arc<Self>,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+    ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
         let (sender, outcome) = oneshot::channel();
-        let answer = move |answer| {
+        let answered = position.clone();
+        let answer = move |answer: Result<Published, Abandoned>| {
+            if let Some(position) = answered
+                && answer.as_ref().map_or(true, Published::is_temporary_refusal)
+            {
+                position.mark_refused();
+            }
             // The caller may have stopped waiting.
             let _ = sender.send(answer);
         };
@@ -99,7 +128,7 @@ impl Publisher {
                 answer(Ok(Published::refused(reason_code(RefusalCause::LogFull))));
             } else {
                 self.node.log.pacer.pace(Ticket::ordered(owner, cost), move |permit| {
-                    this.propose_as_operator(message, credential, permit, answer)
+                    this.propose_as_operator(message, position, credential, permit, answer)
                 });
             }
         }
@@ -109,10 +138,18 @@ impl Publisher {
     fn propose_as_operator(
         self: Arc<Self>,
         message: Arc<Message>,
+        position: Option<RunPosition>,
         credential: Option<ApiCredential>,
         permit: Permit,
         answer: impl FnOnce(Result<Published, Abandoned>) + Send + 'static,
     ) {
+        if position.as_ref().is_some_and(RunPosition::follows_refusal) {
+            return answer(Ok(held_back()));
+        }
+        let run = match position {
+            Some(position) if self.node.state().cluster().has_publish_runs() => Some(position.run),
+            _ => None,
+        };
         let publication = message.borrow();
         let candidate = Candidate { publication: &publication, request: None, user: None, skipped: &[] };
         let Admitted { reserved, or_refuse, has_sinks, .. } = match self.admit_to_log(candidate) {
@@ -126,7 +163,7 @@ impl Publisher {
         let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
             // It is shared, not copied.
             let skipped = self.rejecting_flows(&message.borrow());
-            let publish = Publish { or_refuse, skipped, ..Publish::new(Arc::clone(&message)) };
+            let publish = Publish { or_refuse, skipped, run, ..Publish::new(Arc::clone(&message)) };
             (message, Command::Publish(publish))
         });
         let this = self.clone();
@@ -138,6 +175,9 @@ impl Publisher {
                     Ok(applied) => applied,
                     Err(abandoned) => return answer(Err(abandoned)),
                 };
+                if run.is_some() && matches!(applied.outcome, Outcome::Stale) {
+                    return answer(Ok(held_back()));
+                }
                 let published = this.published(&applied.outcome, &message);
                 if published.reason.is_error() || published.delayed.is_some() {
                     return answer(Ok(published));

@@ -35,7 +35,7 @@ pub(super) async fn record(flow: &Flow, services: &Services, plan: &Plan, topic:
             .filter_map(|one| flow.rebirths.request(flow, &**births, &one.waiting.arrival))
             .collect();
         // One that is refused is repeated after a later message.
-        join_all(requests.into_iter().map(|request| flow.publish(&*services.publish, request))).await;
+        join_all(requests.into_iter().map(|request| flow.publish(&*services.publish, request, None))).await;
     }
     store(flow, services, plan, failed).await;
     let (mut letters, mut bytes) = (Vec::new(), 0);
@@ -114,7 +114,7 @@ async fn store(flow: &Flow, services: &Services, plan: &Plan, failed: &[Failed])
 async fn publish(flow: &Flow, services: &Services, letter: Arc<Message>) {
     let mut backoff = Backoff::default();
     loop {
-        match flow.publish(&*services.publish, letter.clone()).await {
+        match flow.publish(&*services.publish, letter.clone(), None).await {
             Ok(()) => return,
             Err(NotPublished::Never(why)) => {
                 return flow.counters.trouble(&format!("a dead letter was refused: {why}"));

@@ -17,7 +17,7 @@ use connectors::{Reach, Sealer, Secrets};
 use flows::{FlowIdentity, FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
-use state::{Flow, NodeId};
+use state::{Flow, NodeId, RunPosition};
 use tokio::sync::watch;
 use util::env;
 
@@ -200,11 +200,15 @@ impl Publish for Publisher {
         FlowIdentity::current(self.0.state().settings(), flow) == Some(identity)
     }
 
-    fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
+    fn publish_in_run(
+        &self,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+    ) -> BoxFuture<'static, Result<(), NotPublished>> {
         if self.0.node.is_undeliverable(message.topic()) {
             return Box::pin(std::future::ready(Err(NotPublished::Never(UNDELIVERABLE.to_owned()))));
         }
-        let published = self.0.publisher.publish_as_operator(message);
+        let published = self.0.publisher.publish_in_run(message, position);
         Box::pin(async move {
             match published.await {
                 Ok(Published { reason: ReasonCode::NotAuthorized, .. }) => Err(NotPublished::Never(

@@ -53,7 +53,7 @@ pub(crate) struct PublishHandler<'a> {
 impl PublishHandler<'_> {
     /// `Command::Publish`.
     pub(crate) fn apply(&mut self, publish: &Publish) -> Outcome {
-        let Publish { message, exactly_once, or_refuse, fence, skipped, user } = publish;
+        let Publish { message, exactly_once, or_refuse, fence, skipped, user, run: _ } = publish;
         if let Some(fence) = *fence
             && self.sessions.get(message.publisher()).is_none_or(|claimed| claimed.incarnation() != fence)
         {

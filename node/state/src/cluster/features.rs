@@ -326,6 +326,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A publish can be part of a [run](crate::Publish::run).
+    pub fn has_publish_runs(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// [`Command::Flush`](crate::Command::Flush) can name a client.
     pub fn can_flush_clients(&self) -> bool {
         self.feature_level >= V0_4

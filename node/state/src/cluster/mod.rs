@@ -14,6 +14,7 @@ pub(crate) mod pressure;
 pub(crate) mod rates;
 pub(crate) mod rebalance;
 pub(crate) mod row_ids;
+pub(crate) mod runs;
 pub(crate) mod settings;
 pub(crate) mod state_budget;
 pub(crate) mod tenants;
@@ -47,6 +48,7 @@ pub struct Cluster {
     pub(crate) identity: crate::ClusterIdentity,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
+    pub(crate) refused_runs: runs::RefusedRuns,
     pub(crate) row_id_cutover: row_ids::RowIdCutover,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.
     pub(crate) births: crate::BirthRegistry,

@@ -465,6 +465,7 @@ pub(super) fn samples_since_0_4() -> Samples {
                 writer: 3,
             })),
         ),
+        ("PublishInRun", Command::Publish(Publish { run: Some(1), ..Publish::new(message()) })),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

@@ -49,6 +49,7 @@ commands! {
         1 => fence since V0_1_SECOND,
         2 => skipped since V0_1_THIRD,
         3 => user since V0_2,
+        4 => run since V0_4,
     });
     [10] since V0_1_FIRST: Forget { client, incarnation, packet_id };
     [11] since V0_1_FIRST: Progress { client, incarnation, steps };
@@ -204,6 +205,7 @@ fields! {
         21 => starved_users since V0_4,
         22 => identity since V0_4,
         23 => row_id_cutover since V0_4,
+        24 => refused_runs since V0_4,
     }
     GroupCursor {}
     History {}

@@ -84,6 +84,7 @@ impl State {
             identity: _,
             feature_level: _,
             row_id_cutover: _,
+            refused_runs: _,
         } = cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),

@@ -172,12 +172,23 @@ impl State {
     /// The only way to carry out a command, so that none can skip the admission of its growth.
     #[inline]
     fn command(&mut self, command: &Command, cx: &mut Context) -> Outcome {
-        match self.growth(command) {
+        let run = if let Command::Publish(publish) = command { publish.run } else { None };
+        if run.is_some_and(|run| self.cluster.refused_runs.contains(run)) {
+            return Outcome::Stale;
+        }
+        let outcome = match self.growth(command) {
             Growth::None | Growth::Exempt | Growth::Bounded | Growth::Subscriptions => {
                 self.execute(command, cx)
             }
             Growth::Checked(demand) => self.execute_if_admitted(command, demand, cx),
+        };
+        if let Some(run) = run
+            && matches!(outcome, Outcome::Refused(_))
+            && self.cluster.has_publish_runs()
+        {
+            self.cluster.refused_runs.insert(run);
         }
+        outcome
     }
 
     #[inline(never)]

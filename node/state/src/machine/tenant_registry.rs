@@ -113,6 +113,8 @@ impl State {
             rebalance: _,
             pressures: _,
             row_id_cutover: _,
+            // Opaque IDs, which are not used again.
+            refused_runs: _,
         } = cluster;
         let is_own = |key: QuotaKey<'_>| key.tenant_name() == Some(tenant.name());
 

@@ -148,6 +148,7 @@ impl Loader {
             publish_rates,
             births_revision,
             fencing_tokens,
+            refused_runs,
             row_id_cutover,
             calendar,
             downtime_ms,
@@ -168,6 +169,7 @@ impl Loader {
         cluster.clock.downtime_ms = downtime_ms;
         cluster.calendar = calendar;
         cluster.drains = drains;
+        cluster.refused_runs = refused_runs;
         cluster.row_id_cutover = row_id_cutover;
         cluster.state_budgets = state_budgets;
         cluster.rebalance = rebalance;

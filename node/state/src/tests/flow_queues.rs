@@ -190,3 +190,19 @@ fn only_messages_that_an_upgraded_flow_received_earlier_have_sequential_row_ids(
     assert_eq!(sequential(&state, "f"), [true, false]);
     assert_eq!(sequential(&state, "new"), [false, false]);
 }
+
+#[test]
+fn a_publish_that_fits_does_not_overtake_a_refused_one_of_its_run() {
+    let in_run = |run, payload: &str| {
+        let message = Arc::new(message("t/1", payload, 1).with_publisher("c1"));
+        Command::Publish(Publish { or_refuse: true, run: Some(run), ..Publish::new(message) })
+    };
+    let mut rig = routed();
+    (0..8).for_each(|_| assert!(!rig.run(1, in_run(7, "21.50")).is_refused()));
+    assert_eq!(rig.run(1, in_run(7, &"x".repeat(50))).cause(), Some(RefusalCause::SinkFull));
+    rig.state = restored(&rig.state);
+    assert_eq!(rig.run(1, in_run(7, "21.50")), Outcome::Stale);
+    assert_eq!(queue(&rig.state).size().messages, 8);
+    rig.run(1, in_run(8, "21.50"));
+    assert_eq!(queue(&rig.state).size().messages, 9, "another run is unaffected");
+}

@@ -177,6 +177,7 @@ impl Parts {
             starved_users: cluster.settings.groups.starved.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),
             fencing_tokens: feeds.fencing_tokens,
+            refused_runs: cluster.refused_runs.clone(),
             row_id_cutover: cluster.row_id_cutover,
             calendar: cluster.calendar.clone(),
             downtime_ms: cluster.clock.downtime_ms,

@@ -212,6 +212,8 @@ pub(crate) struct Globals {
     #[serde(skip)]
     pub fencing_tokens: FencingTokens,
     #[serde(skip)]
+    pub refused_runs: crate::cluster::runs::RefusedRuns,
+    #[serde(skip)]
     pub row_id_cutover: crate::cluster::row_ids::RowIdCutover,
     #[serde(skip)]
     pub calendar: Calendar,
