@@ -36,17 +36,19 @@ pub struct Report {
     /// One for each row, in order.
     pub outcomes: Vec<Outcome>,
     pub outage: Option<Outage>,
+    /// The target has declared its [failure](Outcome::Failed) temporary, so no later row of the key may be tried first.
+    pub is_temporary: bool,
 }
 
 impl Report {
     /// All rows are pending.
     pub fn new(rows: usize) -> Self {
-        Self { outcomes: vec![Outcome::Pending; rows], outage: None }
+        Self { outcomes: vec![Outcome::Pending; rows], ..Self::default() }
     }
 
     /// All rows were delivered.
     pub fn delivered(rows: usize) -> Self {
-        Self { outcomes: vec![Outcome::Delivered; rows], outage: None }
+        Self { outcomes: vec![Outcome::Delivered; rows], ..Self::default() }
     }
 
     pub fn deliver(&mut self, rows: Range<usize>) {

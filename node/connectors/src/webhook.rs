@@ -243,7 +243,14 @@ impl Lane {
                 Ok(answer) => match answer.outage {
                     Some(outage) => return progress.report().unavailable(outage.why, outage.retry_after),
                     None if REJECTIONS.contains(&answer.status) => progress.refused(count, answer.told),
-                    None => return progress.failed(count, &self.client.about(answer.told)),
+                    None => {
+                        // Not an outage: the backend of only some keys may be unavailable.
+                        let is_temporary = answer.status == StatusCode::SERVICE_UNAVAILABLE;
+                        return Report {
+                            is_temporary,
+                            ..progress.failed(count, &self.client.about(answer.told))
+                        };
+                    }
                 },
                 Err(Failure::Row(why)) => progress.refused(count, why),
                 Err(Failure::Request(why)) => return progress.failed(count, &why),

@@ -65,6 +65,8 @@ pub enum Answer {
     Refuse(&'static str),
     /// Answers every request with an unknown error.
     Fail,
+    /// As `Fail`, and declares the error temporary.
+    FailTemporarily,
     /// Takes the batch, and does not tell.
     TakeAndHang,
     /// Takes so many in the background, and reports them only when it is drained.
@@ -198,6 +200,10 @@ impl Action for ScriptedAction {
                     bad.for_each(|(row, _)| report.reject(row, "bad"));
                 }
                 Answer::Fail => report.fail(0..items.len(), "500"),
+                Answer::FailTemporarily => {
+                    report.fail(0..items.len(), "503");
+                    report.is_temporary = true;
+                }
                 Answer::TakeAndHang => {
                     target.take(items);
                     pending::<()>().await;

@@ -284,7 +284,7 @@ async fn messages_do_not_go_round_in_circles() {
         })
         .await;
     let outcomes = vec![Outcome::Skipped, Outcome::Delivered, Outcome::Skipped];
-    assert_eq!(sending.await.expect("no panic").1, Report { outcomes, outage: None });
+    assert_eq!(sending.await.expect("no panic").1, Report { outcomes, ..Report::default() });
     assert!(!broker.has_more());
 }
 

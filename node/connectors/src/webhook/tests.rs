@@ -146,7 +146,9 @@ async fn every_status() {
         assert!(matches!(*rejected(&report), [(0, why)] if is_bounded(why)), "{report:?}");
     }
     for case in [301, 401, 403, 404, 405, 408, 409, 410, 415, 425, 499, 500, 502, 503, 504] {
-        let why = failure(send(&case.to_string()).await);
+        let report = send(&case.to_string()).await;
+        assert_eq!(report.is_temporary, case == 503, "{case}");
+        let why = failure(report);
         assert!(why.starts_with(&format!("{}: status {case}", url(&server, ""))), "{why}");
     }
     let why = failure(send("307-moved").await);

@@ -94,6 +94,18 @@ async fn with_one_key_the_successors_of_a_failing_row_are_probed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_temporary_refusal_of_any_length_costs_neither_the_order_nor_a_row() {
+    for refusals in 1..50 {
+        let target = Target::new(1, 1, std::iter::repeat_n(Answer::FailTemporarily, refusals));
+        let (process, _dir) = start(&target, one_key);
+        process.push(0, 40);
+        sleep(Duration::from_secs(1_800)).await;
+        assert!(target.taken.lock().iter().map(number).eq((0..40).map(|n| n.to_string())), "{refusals}");
+        finish(process, &target, 40, &[], 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn probes_get_past_a_run_of_bad_rows_of_any_length() {
     for (length, within_s) in [(12, 90), (16, 90), (17, 150), (100, 400)] {
         let target = Target::new(1, 10, []);

@@ -257,7 +257,7 @@ impl<'a> Pipeline<'a> {
     /// Drops the expired rows of a batch, and returns the others to the scheduler.
     fn drop_expired(&self, batch: Batch) {
         let outcome = |item| if has_expired(item) { Outcome::Skipped } else { Outcome::Pending };
-        let report = Report { outcomes: batch.items.iter().map(outcome).collect(), outage: None };
+        let report = Report { outcomes: batch.items.iter().map(outcome).collect(), ..Report::default() };
         let mut state = self.state.lock();
         let expired = state.scheduler.report(batch, report, env::now());
         self.flow.counters.dropped(expired.len() as u64, "messages expired before they could be sent");

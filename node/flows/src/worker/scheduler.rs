@@ -327,10 +327,12 @@ impl Scheduler {
             report.outcomes.iter_mut().filter(blamed).for_each(|outcome| *outcome = Outcome::Pending);
         }
         let has_failed = report.error().is_some();
-        let Report { mut outcomes, outage } = report;
+        let Report { outcomes, outage, is_temporary } = report;
         let Retried { settled, is_strike, is_probing } = match batch.retry {
             None => Retried { settled: self.settle_new_rows(batch, outcomes, now), ..Retried::default() },
-            Some(place) => self.settle_retry(batch, place, outcomes.pop().unwrap_or_default(), now),
+            Some(place) => {
+                self.settle_retry(batch, place, Report { outcomes, outage: None, is_temporary }, now)
+            }
         };
         let is_progress = !settled.is_empty() || rows == 0;
         if has_failed || settled.len() < rows {
@@ -413,14 +415,15 @@ impl Scheduler {
     }
 
     /// `place`: that of the row among those of its parked key.
-    fn settle_retry(&mut self, mut batch: Batch, place: usize, outcome: Outcome, now: Instant) -> Retried {
+    fn settle_retry(&mut self, mut batch: Batch, place: usize, mut report: Report, now: Instant) -> Retried {
         let Some((item, ticket)) = batch.items.pop().zip(batch.tickets.pop()) else {
             return Retried::default();
         };
         let (key, lane) = (item.key.clone(), ticket.lane);
-        let is_fast = now.duration_since(batch.began) < PROBE_FAILURE_WITHIN;
+        let outcome = report.outcomes.pop().unwrap_or_default();
+        let is_definite = !report.is_temporary && now.duration_since(batch.began) < PROBE_FAILURE_WITHIN;
         // One probe at a time, for the key that holds up the window.
-        let may_probe = is_fast
+        let may_probe = is_definite
             && (place > 0 || self.oldest_parked_message().is_none_or(|oldest| ticket.message <= oldest));
         let mut retried = Retried::default();
         let Some(parked) = self.lanes[lane].parked.get_mut(&key) else { return retried };
@@ -448,7 +451,7 @@ impl Scheduler {
             }
             Outcome::Failed(why) | Outcome::FailedWithOthers(why) => {
                 parked.rows.insert(place, (item, failed(ticket, why.clone())));
-                if place == 0 && is_fast && self.known.condemns(&key, &why, &self.evidence, now) {
+                if place == 0 && is_definite && self.known.condemns(&key, &why, &self.evidence, now) {
                     retried.settled.extend(parked.take_first(&self.evidence).map(dead));
                 } else if place == 0 {
                     retried.is_strike = parked.count_failure(&self.evidence);
