@@ -5,6 +5,11 @@ pub mod consensus {
     tonic::include_proto!("rookery.consensus.v1");
 }
 
+/// Connection checks for stalled flows.
+pub mod flows {
+    tonic::include_proto!("rookery.flows.v1");
+}
+
 /// Requests about the whole cluster, from one member to the others.
 pub mod inquiry {
     tonic::include_proto!("rookery.inquiry.v1");

@@ -12,6 +12,7 @@ use super::counters::Counters;
 use super::plan::Plan;
 use super::queue::Queue;
 use super::sparkplug::Rebirths;
+use super::stall::{Stall, StallMonitor};
 use super::{Amount, FlowStatus, Guarantee};
 
 /// Distinguishes a flow from earlier and later flows of the same name.
@@ -47,6 +48,9 @@ pub(crate) struct Flow {
     /// What this node has read from another system and not delivered yet.
     pub inflow: Mutex<Amount>,
     pub rebirths: Rebirths,
+    /// Only for messages that another node could send: those of the replicated queue or the source.
+    pub target_monitor: StallMonitor,
+    pub source_monitor: StallMonitor,
 }
 
 impl Flow {
@@ -66,7 +70,13 @@ impl Flow {
             queue,
             inflow: Mutex::default(),
             rebirths: Rebirths::default(),
+            target_monitor: StallMonitor::default(),
+            source_monitor: StallMonitor::default(),
         })
+    }
+
+    pub fn stall(&self) -> Option<Stall> {
+        self.target_monitor.stall().or_else(|| self.source_monitor.stall())
     }
 
     pub fn status(&self) -> FlowStatus {

@@ -17,6 +17,7 @@ use util::env::{self, Instant};
 use super::backoff::Backoff;
 use super::flow::Flow;
 use super::sparkplug::RemoteBirths;
+use super::stall::StallCause;
 use super::tenancy::external_name;
 use super::{Amount, Arrival, BirthStore, Id, Publish, Waiting, WorkerQueue};
 
@@ -243,6 +244,7 @@ impl Reader {
     /// Another node reads now, and gets what is not done.
     fn forget(&mut self) {
         self.source = None;
+        self.flow.source_monitor.reset();
         self.births.iter_mut().for_each(RemoteBirths::clear);
         self.open.clear();
         self.untold = None;
@@ -255,7 +257,13 @@ impl Reader {
         if let Some(at) = self.retry_at {
             sleep(at.saturating_duration_since(env::now())).await;
         }
+        let monitored = self.flow.clone();
+        let request = monitored.source_monitor.begin();
         let read = self.read(connected, max).await;
+        match &read {
+            Ok(_) => request.succeed(),
+            Err(_) => request.fail(StallCause::Unavailable),
+        }
         let (flow, counters) = (self.flow.name.clone(), self.flow.counters.clone());
         if let Some(Loss { records, why }) = self.source.as_mut().and_then(|source| source.take_loss()) {
             tracing::warn!(%flow, records, %why, "the source has lost records that the flow had not read");

@@ -181,7 +181,9 @@ pub use view::routing::{
 };
 pub use view::sweep::{Due, SweepCursor};
 pub use work_queues::dead::DeadLetters;
-pub use work_queues::flows::{FlowAction, FlowCommand, FlowLetter, FlowState, flow_of_queue, flow_queue};
+pub use work_queues::flows::{
+    FlowAction, FlowCommand, FlowLetter, FlowPlacement, FlowState, flow_of_queue, flow_queue,
+};
 pub use work_queues::keys::OrderKey;
 pub use work_queues::queue::{JobState, JobStatus, JobTotals, WorkQueue};
 pub use work_queues::{JobResult, QueueOptions, Report, WorkCommand, WorkQueueConfig, WorkQueues};

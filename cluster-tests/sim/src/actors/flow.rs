@@ -7,7 +7,7 @@ use std::time::Duration;
 use broker::{Broker, CONSUMER_PREFIX};
 use flows::{Cluster, Routing};
 use server::flows::{Queues, wait_until_routed};
-use state::Change;
+use state::{Change, FlowPlacement};
 use util::env;
 
 use super::cast::FLOW;
@@ -19,6 +19,8 @@ const QUEUE_BYTES: u64 = 1 << 30;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The longest time that the sink takes for a batch, milliseconds.
 const SINK_MAX_MS: u64 = 400;
+/// The reader hands the flow to another node in one of this many batches, as if it had stalled.
+const MOVE_ONE_IN: u64 = 20;
 
 /// Runs until the node crashes.
 pub async fn run(broker: Arc<Broker>, history: History) {
@@ -43,6 +45,12 @@ pub async fn run(broker: Arc<Broker>, history: History) {
     history.without_connection(FLOW.client_id, Event::Subscribed { filter: FLOW.filter });
     loop {
         let Some(batch) = queue.next(BATCH_MAX, BATCH_BYTES).await else { continue };
+        if env::random_below(MOVE_ONE_IN) == 0
+            && let Some(&(node, epoch)) = queues.candidates(name).first()
+        {
+            // It fails if that node has gone meanwhile.
+            let _ = queues.place(name, FlowPlacement { node, epoch, trials: 0, moved_ms: 0 }).await;
+        }
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(env::random_below(SINK_MAX_MS))) => {}
             () = queue.lost() => continue,

@@ -160,6 +160,10 @@ impl LocalNode {
         self.log.change(Command::Settings(change)).await.map(drop)
     }
 
+    pub fn id(&self) -> NodeId {
+        self.me
+    }
+
     /// Changes whenever nodes come, go or drain, and when settings change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()

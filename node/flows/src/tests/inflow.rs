@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::worker::{plan, services};
-use crate::Claim;
 use crate::flow::Flow;
 use crate::inflow::Inflow;
 use crate::testing::{Answer, LIMITS, Target, keeper, number, queue};
 use crate::worker::Worker;
+use crate::{Claim, StallCause};
 
 /// Another system with one topic, whose records are numbers.
 #[derive(Default)]
@@ -28,6 +28,7 @@ struct Elsewhere {
     position: Mutex<u64>,
     /// Each third call fails.
     calls: Mutex<u64>,
+    is_down: Mutex<bool>,
     loss: Mutex<Option<Loss>>,
     /// What the cluster remembers.
     checkpoint: Mutex<Option<Arc<str>>>,
@@ -39,7 +40,11 @@ impl Elsewhere {
     fn call(&self) -> Result<(), String> {
         let mut calls = self.calls.lock();
         *calls += 1;
-        if calls.is_multiple_of(3) { Err("the connection is lost".to_owned()) } else { Ok(()) }
+        if calls.is_multiple_of(3) || *self.is_down.lock() {
+            Err("the connection is lost".to_owned())
+        } else {
+            Ok(())
+        }
     }
 
     async fn wait_until_all_is_done(&self) {
@@ -202,4 +207,27 @@ async fn the_next_owner_goes_on_without_a_gap() {
         system.resumed.lock().iter().map(|text| text.parse().expect("a position")).collect();
     assert!(resumed.is_sorted() && resumed.last() > Some(&0), "later owners get the checkpoint: {resumed:?}");
     nodes.iter().for_each(|(_, worker)| worker.abort());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreachable_source_or_target_stalls_a_flow_until_it_moves() {
+    for (is_source_down, answer, expected) in [
+        (false, Answer::Take, None),
+        (true, Answer::Take, Some(StallCause::Unavailable)),
+        (false, Answer::TakeSome(0), Some(StallCause::Unavailable)),
+        (false, Answer::Fail, Some(StallCause::Failed)),
+        (false, Answer::Hang, Some(StallCause::Unanswered)),
+    ] {
+        let system =
+            Arc::new(Elsewhere { records: 5, is_down: is_source_down.into(), ..Elsewhere::default() });
+        let target = Target::new(1, 10, vec![answer.clone(); 1_000]);
+        let (owner, _) = watch::channel(1);
+        let (flow, worker) = start(1, &system, &owner, &target);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(flow.stall().map(|stall| stall.cause), expected, "{answer:?}");
+        owner.send_replace(2);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(flow.stall(), None, "{answer:?}");
+        worker.abort();
+    }
 }

@@ -39,6 +39,7 @@ use self::window::{Budget, Window};
 use super::backoff::Backoff;
 use super::flow::Flow;
 use super::plan::Plan;
+use super::stall::StallMonitor;
 use super::{Checked, Cluster, Guarantee, Publish, Waiting, WorkerQueue, envelope};
 
 /// Messages of one read: so many batches for each lane, because keys are not spread evenly,
@@ -125,9 +126,13 @@ impl Worker {
                     window.clear()
                 }
                 Some(checked) if !window.is_empty() => {
-                    let pipeline = Pipeline::new(&self.flow, &plan, checked, &self.services, &mut window);
+                    let unwatched = StallMonitor::default();
+                    let monitor = if self.is_local { &unwatched } else { &self.flow.target_monitor };
+                    let pipeline =
+                        Pipeline::new(&self.flow, &plan, checked, &self.services, monitor, &mut window);
                     // Boxed, so that an idle flow takes little memory.
                     Box::pin(pipeline.run(&mut *self.backlog, plans)).await;
+                    monitor.reset();
                 }
                 _ => tokio::select! {
                     biased;

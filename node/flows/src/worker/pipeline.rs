@@ -20,6 +20,7 @@ use crate::inflow::Inlet;
 use crate::plan::Plan;
 use crate::publish::TOO_MANY_HOPS;
 use crate::row_id::Numbering;
+use crate::stall::StallMonitor;
 use crate::{Checked, Destination, Waiting, WorkerQueue};
 
 /// Connections are closed when there was nothing to send for so long.
@@ -57,6 +58,7 @@ pub(super) struct Pipeline<'a> {
     plan: &'a Arc<Plan>,
     checked: &'a Checked,
     services: &'a Services,
+    monitor: &'a StallMonitor,
     state: Mutex<State<'a>>,
     /// Wakes the feeder, the lanes and the dead letters after a change of `state`.
     changed: Notify,
@@ -68,6 +70,7 @@ impl<'a> Pipeline<'a> {
         plan: &'a Arc<Plan>,
         checked: &'a Checked,
         services: &'a Services,
+        monitor: &'a StallMonitor,
         window: &'a mut Window,
     ) -> Self {
         let mut batching = checked.batching();
@@ -76,7 +79,7 @@ impl<'a> Pipeline<'a> {
         }
         window.size_for(batching);
         let state = State { window, scheduler: Scheduler::new(batching), is_stopping: false };
-        Self { flow, plan, checked, services, state: Mutex::new(state), changed: Notify::new() }
+        Self { flow, plan, checked, services, monitor, state: Mutex::new(state), changed: Notify::new() }
     }
 
     /// Runs until the definition changes, the flow is idle, or the messages belong to another node.
@@ -318,7 +321,11 @@ impl<'a> Pipeline<'a> {
     async fn deliver(&self, action: &mut Option<Box<dyn Action>>, batch: &mut Batch) -> Report {
         match &self.checked.destination {
             Destination::Outside(connector) => {
-                action.get_or_insert_with(|| connector.open(&self.plan.context)).deliver(&batch.items).await
+                let action = action.get_or_insert_with(|| connector.open(&self.plan.context));
+                let request = self.monitor.begin();
+                let report = action.deliver(&batch.items).await;
+                request.finish(&report);
+                report
             }
             Destination::Topic(republish) => {
                 let publish = &*self.services.publish;
@@ -350,6 +357,10 @@ impl<'a> Pipeline<'a> {
         }
         let mut state = self.state.lock();
         let settled = state.scheduler.report(batch, report, env::now());
+        if settled.iter().any(|(_, result)| result.is_err()) {
+            // A dead letter is progress, and may have been the flow's last row.
+            self.monitor.reset();
+        }
         counters.sent(settled.iter().filter(|(_, result)| result.is_ok()).count() as u64);
         state.window.settle(settled, self.plan.checksum);
         drop(state);

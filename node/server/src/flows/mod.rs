@@ -1,8 +1,10 @@
 //! The flows of a node: starts them with its member, tells them of changes, and connects them with the broker.
 
 mod acknowledger;
+mod affinity;
 mod births;
 mod overflow;
+mod placement;
 mod queues;
 mod reader;
 mod retained;
@@ -21,6 +23,8 @@ use state::{Flow, NodeId, RunPosition};
 use tokio::sync::watch;
 use util::env;
 
+use self::placement::Supervisor;
+pub(crate) use self::placement::checks_server;
 pub use self::queues::Queues;
 use super::error::StartError;
 use super::member::Member;
@@ -73,11 +77,14 @@ impl FlowRunner {
         broker.observers.set_tap(flows.tap());
         let _ = self.running.set((flows.clone(), queues.clone()));
         broker.subscriptions.sys.set_cluster_properties(sealer.announcement());
+        let supervisor =
+            Supervisor { flows: flows.clone(), queues: queues.clone(), channels: member.channels.clone() };
         let following = follow(flows, broker, node.id(), self.revision.clone(), node.lifecycle().stopping());
         env::spawn(async move {
             tokio::select! {
                 biased;
                 () = following => {}
+                () = supervisor.run() => {}
                 _ = futures::future::join(queues.clone().enforce_limits(), queues.reconcile()) => {}
             }
         });

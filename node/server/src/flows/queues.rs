@@ -11,12 +11,16 @@ use flows::{Amount, Arrival, Backlog, BirthStore, Claim, Cluster, Contention, Ro
 use futures::future::{BoxFuture, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
-use state::{FlowAction, FlowCommand, FlowLetter, State, Unchanged, flow_queue};
+use state::shared::{key_of, key_of_node};
+use state::{
+    Epoch, FlowAction, FlowCommand, FlowLetter, FlowPlacement, NodeId, State, Unchanged, flow_queue,
+};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::warn;
 use util::env;
 
+use super::affinity::AffinityGroups;
 use super::births::ReplicatedBirths;
 use super::overflow::DeadLetterOverflow;
 use super::reader::QueueReader;
@@ -53,6 +57,7 @@ pub(super) struct Shared {
     /// The limit of each queue.
     max_bytes: u64,
     routings: Mutex<BTreeMap<Arc<str>, Routing>>,
+    affinities: Mutex<AffinityGroups>,
     /// Tells [`Queues::reconcile`] of a change of `routings`,
     rerouted: Notify,
     /// and this the readers, but only of changes to a flow that they may be reading.
@@ -71,6 +76,7 @@ impl Queues {
             broker: broker.clone(),
             max_bytes,
             routings: Mutex::default(),
+            affinities: Mutex::default(),
             rerouted: Notify::new(),
             moved: watch::Sender::default(),
             has_queues: AtomicBool::new(false),
@@ -165,8 +171,59 @@ impl Queues {
 
     /// Whether this node is the one that reads for a flow.
     pub(super) fn is_reader(&self, flow: &str) -> bool {
-        let affinity = self.0.routings.lock().get(flow).and_then(|routing| routing.affinity.clone());
-        self.0.broker.node.is_chosen_for(affinity.as_deref().unwrap_or(&client_of(flow)))
+        let node = &self.0.broker.node;
+        match self.placement(flow) {
+            Some(placement) if placement.is_in_force(node.state().cluster()) => placement.node == node.id(),
+            _ => node.is_chosen_for(self.affinity(flow).as_deref().unwrap_or(&client_of(flow))),
+        }
+    }
+
+    fn affinity(&self, flow: &str) -> Option<String> {
+        self.0.routings.lock().get(flow)?.affinity.clone()
+    }
+
+    /// The flow whose queue stores this one's placement.
+    fn anchor(&self, flow: &str) -> Arc<str> {
+        let anchor = self.affinity(flow).and_then(|affinity| self.0.affinities.lock().anchor(&affinity));
+        anchor.unwrap_or_else(|| flow.into())
+    }
+
+    /// The flow's last move, whether or not it is still in force.
+    pub(super) fn placement(&self, flow: &str) -> Option<FlowPlacement> {
+        let queue = flow_queue(&self.anchor(flow));
+        self.0.broker.state().work_queues().get(&queue)?.placement.as_deref().copied()
+    }
+
+    /// The nodes that this one may hand a flow to, in order of preference; none unless it is the reader. Each flow orders the
+    /// nodes in a ring of its own, so that repeated moves reach every node, and the flows of one node spread out.
+    pub fn candidates(&self, flow: &str) -> Vec<(NodeId, Epoch)> {
+        if !self.is_reader(flow) {
+            return Vec::new();
+        }
+        let key = key_of(&self.anchor(flow));
+        let me = self.0.broker.node.id();
+        let state = self.0.broker.state();
+        let cluster = state.cluster();
+        if !cluster.can_move_flows() {
+            return Vec::new();
+        }
+        let live = cluster.live_nodes().map(|(node, epoch, _)| (node, epoch));
+        let mut others: Vec<_> =
+            live.filter(|(node, _)| *node != me && cluster.draining(*node).is_none()).collect();
+        others.sort_by_key(|(node, _)| key_of_node(me ^ key).wrapping_sub(key_of_node(*node ^ key)));
+        others
+    }
+
+    /// Moves a flow, and the flows that share its connection, to another node.
+    ///
+    /// # Errors
+    /// The flow was removed, or that node has gone or is draining.
+    pub async fn place(&self, flow: &str, placement: FlowPlacement) -> Result<(), ChangeFailed> {
+        let anchor = self.anchor(flow);
+        let flow_id = self.0.routings.lock().get(&anchor).map(|routing| routing.flow_id);
+        let flow_id = flow_id.ok_or(Unchanged::NotFound)?;
+        let command = FlowCommand::new(anchor, flow_id, self.0.max_bytes, FlowAction::Move);
+        self.0.broker.flow_queues.apply(FlowCommand { placement: Some(placement), ..command }).await.map(drop)
     }
 
     /// Whether the flow's session has messages, or gets some. They are older than those of the queue.
@@ -236,7 +293,10 @@ impl Queues {
 impl Cluster for Queues {
     fn route(&self, flow: &str, routing: Routing) {
         let old = self.0.routings.lock().insert(flow.into(), routing.clone());
-        if old.is_some_and(|old| old != routing) {
+        let old_affinity = old.as_ref().and_then(|old| old.affinity.as_deref());
+        self.0.affinities.lock().update(flow, old_affinity, routing.affinity.as_deref());
+        // A new flow may become the anchor of others.
+        if old.map_or(routing.affinity.is_some(), |old| old != routing) {
             self.0.moved.send_replace(());
         }
         self.0.rerouted.notify_one();
@@ -276,7 +336,11 @@ impl Cluster for Queues {
     }
 
     fn close(&self, flow: &str) {
-        self.0.routings.lock().remove(flow);
+        let removed = self.0.routings.lock().remove(flow);
+        if let Some(affinity) = removed.and_then(|routing| routing.affinity) {
+            self.0.affinities.lock().update(flow, Some(&affinity), None);
+            self.0.moved.send_replace(());
+        }
         self.0.counted.lock().remove(flow);
         let (broker, client) = (self.0.broker.clone(), client_of(flow));
         if !broker.state().sessions().has_session(&client) {

@@ -102,6 +102,7 @@ impl Node {
         let inquiry = member.for_members(peer::inquiry_server(self.inquiries.answerer(self)));
         let sys = member.for_members(sys::server(self));
         let mut routes = member.routes().add_service(traces).add_service(inquiry).add_service(sys);
+        routes = routes.add_service(member.for_members(crate::flows::checks_server(self)));
         // A node without TLS has no use for the other nodes' ticket keys.
         let tickets = (!self.acceptors.is_empty())
             .then(|| TicketExchange::new(self.ticket_keys.clone(), member.clone()));

@@ -27,7 +27,7 @@ pub(crate) struct FlowHandler<'a> {
 
 impl FlowHandler<'_> {
     pub(crate) fn apply(&mut self, command: &FlowCommand) -> Outcome {
-        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops, flow_id } = command;
+        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops, flow_id, placement } = command;
         if self.cluster.settings.flow(flow).is_none_or(|stored| stored.id != *flow_id) {
             return Outcome::Unchanged(Unchanged::NotFound);
         }
@@ -108,6 +108,15 @@ impl FlowHandler<'_> {
                 queue.flow.checkpoint = Some(Arc::clone(checkpoint));
                 Outcome::Ok
             }
+            FlowAction::Move => match placement {
+                Some(placement) if self.cluster.can_move_flows() && placement.is_in_force(self.cluster) => {
+                    queue.placement = Some(Box::new(*placement));
+                    // Wakes the old reader and the new one.
+                    self.cx.effects.push(Effect::Declared);
+                    Outcome::Ok
+                }
+                _ => Outcome::Stale,
+            },
         }
     }
 

@@ -331,6 +331,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
+    pub fn can_move_flows(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// [`Command::Flush`](crate::Command::Flush) can name a client.
     pub fn can_flush_clients(&self) -> bool {
         self.feature_level >= V0_4

@@ -466,6 +466,13 @@ pub(super) fn samples_since_0_4() -> Samples {
             })),
         ),
         ("PublishInRun", Command::Publish(Publish { run: Some(1), ..Publish::new(message()) })),
+        (
+            "FlowMove",
+            Command::Flow(FlowCommand {
+                placement: Some(crate::FlowPlacement { node: 1, epoch: 2, trials: 3, moved_ms: 4 }),
+                ..FlowCommand::new("f".into(), 0, 1, FlowAction::Move)
+            }),
+        ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

@@ -145,6 +145,7 @@ commands! {
         1 => dedup_window_ms since V0_3,
         2 => drops since V0_3,
         3 => flow_id since V0_4,
+        4 => placement since V0_4,
     });
     [44] since V0_2: Reseed { seed, is_clock_step };
     [45] since V0_2: Discard(discard);
@@ -243,5 +244,6 @@ fields! {
         4 => queue.dead.expired since V0_2,
         5 => queue.options since V0_2,
         6 => schedule since V0_2,
+        7 => queue.placement since V0_4,
     }
 }

@@ -106,6 +106,7 @@ impl State {
             Command::Flow(command) => match command.action {
                 FlowAction::Route { .. }
                 | FlowAction::Checkpoint { .. }
+                | FlowAction::Move
                 | FlowAction::Enqueue { .. }
                 | FlowAction::EnqueueRetained { .. }
                 | FlowAction::Bury { .. } => Growth::Bounded,

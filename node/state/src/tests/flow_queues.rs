@@ -206,3 +206,21 @@ fn a_publish_that_fits_does_not_overtake_a_refused_one_of_its_run() {
     rig.run(1, in_run(8, "21.50"));
     assert_eq!(queue(&rig.state).size().messages, 9, "another run is unaffected");
 }
+
+#[test]
+fn a_placement_lasts_as_long_as_the_epoch_of_its_node() {
+    let mut rig = routed();
+    rig.up(2);
+    let placement = crate::FlowPlacement { node: 2, epoch: rig.epoch(2), trials: 1, moved_ms: 5 };
+    let Command::Flow(plain) = command(FlowAction::Move) else { panic!("a flow command") };
+    let moved = Command::Flow(FlowCommand { placement: Some(placement), ..plain });
+    assert_eq!(rig.run(1, moved.clone()), Outcome::Ok);
+    assert!(rig.effects.contains(&Effect::Declared));
+    assert_eq!(queue(&restored(&rig.state)).placement.as_deref(), Some(&placement));
+    assert!(placement.is_in_force(rig.state.cluster()));
+
+    rig.down(1, 2);
+    rig.up(2);
+    assert!(!placement.is_in_force(rig.state.cluster()));
+    assert_eq!(rig.run(1, moved), Outcome::Stale);
+}

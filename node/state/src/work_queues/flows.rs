@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::queue::WorkQueue;
 use crate::limits::FLOW_DEAD_SHARE;
-use crate::{Cluster, FeedId, Size};
+use crate::{Cluster, Epoch, FeedId, NodeId, Size};
 
 /// No name that an operator can declare has a colon.
 const PREFIX: &str = "flow:";
@@ -45,6 +45,23 @@ pub struct FlowState {
     pub dropped: u64,
 }
 
+/// The node that a stalled reader has handed its flow to. It overrides the default while that epoch is up and not draining.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowPlacement {
+    pub node: NodeId,
+    pub epoch: Epoch,
+    /// The number of recent moves that were made without evidence against the previous node.
+    pub trials: u32,
+    /// When the flow was moved, by the replicated clock.
+    pub moved_ms: u64,
+}
+
+impl FlowPlacement {
+    pub fn is_in_force(&self, cluster: &Cluster) -> bool {
+        cluster.is_live(self.node, self.epoch) && cluster.draining(self.node).is_none()
+    }
+}
+
 /// A message that a flow has given up on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowLetter {
@@ -67,6 +84,9 @@ pub struct FlowCommand {
     /// For `Advance`: the messages were not sent, and count as dropped.
     #[serde(skip)]
     pub drops: bool,
+    /// For `Move`: the new reader.
+    #[serde(skip)]
+    pub placement: Option<FlowPlacement>,
     /// The proposer may still be running a removed flow of this name. See [`Flow::id`](crate::Flow::id).
     #[serde(skip)]
     pub flow_id: u64,
@@ -74,7 +94,7 @@ pub struct FlowCommand {
 
 impl FlowCommand {
     pub fn new(flow: Arc<str>, flow_id: u64, max_bytes: u64, action: FlowAction) -> Self {
-        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false, flow_id }
+        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false, placement: None, flow_id }
     }
 }
 
@@ -106,6 +126,8 @@ pub enum FlowAction {
     Checkpoint {
         checkpoint: Arc<str>,
     },
+    /// Sets [`FlowCommand::placement`], which also keeps this variant from older releases.
+    Move,
 }
 
 impl WorkQueue {

@@ -8,7 +8,7 @@ use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
 use super::dead::DeadLetters;
-use super::flows::FlowState;
+use super::flows::{FlowPlacement, FlowState};
 use super::keys::{KeyHash, Keys};
 use super::schedule::{Holder, Job, Schedule, ScheduleItem, Settled, Stage};
 use super::{JobResult, QueueOptions, WorkQueueConfig};
@@ -59,6 +59,9 @@ pub struct WorkQueue {
     pub totals: JobTotals,
     #[serde(skip)]
     pub flow: FlowState,
+    /// Only for a flow's queue.
+    #[serde(skip)]
+    pub placement: Option<Box<FlowPlacement>>,
     #[serde(skip)]
     pub ids: IdRanges,
     /// All are after `next`.
@@ -85,6 +88,7 @@ impl WorkQueue {
             dead: DeadLetters::new(feeds.next_id()),
             totals: JobTotals::default(),
             flow: FlowState::default(),
+            placement: None,
             ids: IdRanges::default(),
             holes: Holes::default(),
             tail: Size::default(),
