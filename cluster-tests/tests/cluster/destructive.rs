@@ -156,11 +156,11 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
     "mqtt sub", "failover test", "config check", "config example", "config schema", "config running", "config reload",
     "completions", "man", "cluster rebalance", "tenants add", "tenants set", "users quotas", "schema add", "schema rm",
-    "archive status", "archive readiness", "archive restore", "backup copy", "export",
+    "archive status", "archive readiness", "archive restore", "export",
 ];
 
-/// Commands that never prompt, and refuse to discard messages without an option. `definitions` tests that.
-const REFUSING_COMMANDS: &[&str] = &["apply"];
+/// Commands that never prompt, and refuse to discard messages without an option. `definitions` and `backup_copy` test that.
+const REFUSING_COMMANDS: &[&str] = &["apply", "backup copy"];
 
 /// Routes that discard no stored messages, besides every GET.
 #[rustfmt::skip]

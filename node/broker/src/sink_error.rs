@@ -82,7 +82,8 @@ impl LocalNode {
         &self,
         sink: state::Sink,
         messages: Vec<std::sync::Arc<mqtt::Message>>,
+        expected_offset: Option<u64>,
     ) -> Result<u64, SinkError> {
-        self.change_sink(Command::Append { sink, messages }).await
+        self.change_sink(Command::Append { sink, messages, expected_offset }).await
     }
 }

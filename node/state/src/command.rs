@@ -234,6 +234,8 @@ pub enum Command {
     Append {
         sink: crate::Sink,
         messages: Vec<Arc<Message>>,
+        /// Refuses the command unless this is the stream's next offset, so that it overtakes no unknown message.
+        expected_offset: Option<u64>,
     },
     /// Replaces the limits of the [state credit](crate::StateCredit).
     Credit(crate::CreditLimits),

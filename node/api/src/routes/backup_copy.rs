@@ -9,12 +9,12 @@ use axum::Extension;
 use axum::extract::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use broker::audit;
+use broker::{SinkError, audit};
 use futures::future::try_join_all;
 use mqtt::{Message, topic};
 use serde_json::json;
 use server::{Member, Node};
-use state::{Change, Command, StreamCommand, WorkCommand, check_name};
+use state::{Change, Command, StreamCommand, Unchanged, WorkCommand, check_name};
 
 use super::messages::levels_max;
 use super::settings::change;
@@ -58,6 +58,25 @@ fn unsupported() -> ApiError {
     ApiError::invalid("items_base64: unsupported item; use `rookery backup copy` of this node's version")
 }
 
+fn overtaken(stream: &str) -> ApiError {
+    ApiError::new(
+        ErrorKind::Unsafe,
+        format!("the stream {stream:?} has newer messages than the copy expects"),
+    )
+}
+
+/// The condition for `apply` to check. Until all members support that, this node checks it instead, which leaves a short race.
+fn enforceable(member: &Member, stream: &str, expected_offset: Option<u64>) -> Result<Option<u64>, ApiError> {
+    let state = member.broker.state();
+    if state.cluster().has_conditional_appends() {
+        return Ok(expected_offset);
+    }
+    match (expected_offset, state.streams().get(stream)) {
+        (Some(offset), Some(live)) if offset != live.offsets().end => Err(overtaken(stream)),
+        _ => Ok(None),
+    }
+}
+
 async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> Result<(), ApiError> {
     let broker = &member.broker;
     let refused = |what: String| ApiError::new(ErrorKind::Conflict, what);
@@ -98,6 +117,10 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
                 .await
         }
         Command::Publish(publish) if publish.message.retain => {
+            // A message that was retained meanwhile is newer, and would have replaced this one.
+            if broker.state().retained().get(publish.message.topic()).is_some() {
+                return Ok(());
+            }
             let published = broker.publisher.publish_as_operator(adopt(publish.message)?);
             let reason =
                 wait_committed(async { published.await.map_err(broker::ChangeFailed::from) }).await?.reason;
@@ -107,7 +130,7 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
                 Ok(())
             }
         }
-        Command::Append { sink, messages } if messages.len() <= BATCH_MAX => {
+        Command::Append { sink, messages, expected_offset } if messages.len() <= BATCH_MAX => {
             let (name, shown) = match &sink {
                 state::Sink::Stream(name) => (name, Sink::Stream(name)),
                 state::Sink::Queue(name) => (name, Sink::Queue(name)),
@@ -115,7 +138,15 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
             check_name(name).map_err(ApiError::invalid)?;
             let count = messages.len() as u64;
             let messages = messages.into_iter().map(adopt).collect::<Result<_, _>>()?;
-            match shown.commit(broker.node.append_to_sink(sink.clone(), messages)).await? {
+            let expected_offset = enforceable(member, name, expected_offset)?;
+            let appended = async {
+                let appended = broker.node.append_to_sink(sink.clone(), messages, expected_offset).await;
+                appended.map_err(|error| match error {
+                    SinkError::Unchanged(Unchanged::Conflict) => overtaken(name),
+                    error => shown.error(error),
+                })
+            };
+            match wait_committed(appended).await? {
                 taken if taken == count => Ok(()),
                 _ => Err(refused(format!(
                     "{name:?} is full: raise its limits, its tenant's quota or the disk budget"

@@ -61,7 +61,8 @@ async fn an_operators_large_change_waits_but_a_ban_overtakes_it_and_the_keys_mes
     let broker = bench.broker(A).clone();
     fill_window(&bench);
     drop(broker.publisher.publish_as_operator(message("second", BYTES_MIN)));
-    let append = broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)]);
+    let append =
+        broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)], None);
     let mut append = Box::pin(append);
     assert!((&mut append).now_or_never().is_none());
     let ban = Change::Ban { banned: Banned::Client("camera".into()), reason: "test".into(), for_ms: None };
@@ -77,7 +78,8 @@ async fn an_operators_change_that_times_out_in_the_queue_is_withdrawn() {
     let mut bench = Bench::without_network(1).await;
     let broker = bench.broker(A).clone();
     fill_window(&bench);
-    let append = broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)]);
+    let append =
+        broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)], None);
     assert!(append.now_or_never().is_none());
     bench.settle().await;
     assert!(broker.node.log.pacer.is_drained());
@@ -166,7 +168,8 @@ async fn a_command_that_waits_is_abandoned_with_its_epoch() {
     let mut bench = Bench::without_network(1).await;
     let broker = bench.broker(A).clone();
     fill_window(&bench);
-    let append = broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)]);
+    let append =
+        broker.node.append_to_sink(state::Sink::Stream("s".into()), vec![message("t", HEAVY_BYTES)], None);
     let mut append = Box::pin(append);
     assert!((&mut append).now_or_never().is_none());
     bench.begin_epoch(A);

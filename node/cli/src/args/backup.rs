@@ -66,4 +66,7 @@ pub struct CopyArgs {
     /// Add to a stream or queue that is not empty, although it may have some of the messages already.
     #[arg(long, requires = "sink")]
     pub append: bool,
+    /// Copy even if a stream's retention may then discard newer messages. Otherwise that is refused with exit code 5.
+    #[arg(long)]
+    pub discard_messages: bool,
 }

@@ -1,9 +1,14 @@
 //! `rookery backup copy`: one tenant, stream or work queue from a backup into a running cluster.
 
-use std::ops::Range;
+mod guard;
+mod stream;
+
+use std::collections::HashSet;
+use std::io;
 use std::sync::Arc;
 
 use api::archive::CopyRequest;
+use api::messages::RetainedItem;
 use api::queues::QueueList;
 use api::settings::RuleList;
 use api::streams::StreamList;
@@ -25,6 +30,7 @@ use super::{folder_of, open, usage_error, with_path};
 use crate::args::{CopyArgs, Format};
 use crate::client::{Api, escape};
 use crate::exit::{Exit, Failure};
+use crate::listing::{list, query};
 use crate::out;
 
 /// Bounds of a request, which keep its log entry short.
@@ -40,6 +46,8 @@ pub(crate) struct Copied {
     users: u64,
     /// Dead letters stay in the backup.
     skipped_dead_letters: u64,
+    /// Stream messages and retained messages that would have replaced a newer one on their topic.
+    skipped_superseded: u64,
 }
 
 struct Copy {
@@ -49,11 +57,12 @@ struct Copy {
     /// What the clock of the backup would show now.
     clock_ms: u64,
     may_append: bool,
+    may_discard: bool,
     copied: Copied,
 }
 
 pub(super) async fn run(args: CopyArgs, format: Format) -> Result<(), Failure> {
-    let CopyArgs { file, api, stream, queue, append } = args;
+    let CopyArgs { file, api, stream, queue, append, discard_messages } = args;
     let api = Api::new(api.api);
     let tenant = api.tenant();
     if tenant.is_none() && stream.is_none() && queue.is_none() {
@@ -70,6 +79,7 @@ pub(super) async fn run(args: CopyArgs, format: Format) -> Result<(), Failure> {
         state,
         messages,
         may_append: append,
+        may_discard: discard_messages,
         copied: Copied::default(),
     };
     let global =
@@ -82,6 +92,12 @@ pub(super) async fn run(args: CopyArgs, format: Format) -> Result<(), Failure> {
     }
     if copy.copied.skipped_dead_letters > 0 {
         out::say(&format!("not copied: dead letters ({})", copy.copied.skipped_dead_letters));
+    }
+    if copy.copied.skipped_superseded > 0 {
+        out::say(&format!(
+            "not copied: messages whose topic has newer ones ({})",
+            copy.copied.skipped_superseded
+        ));
     }
     out::show(format, &copy.copied, |Copied { stream_messages, jobs, retained_messages, users, .. }| {
         format!(
@@ -97,9 +113,16 @@ fn absent(kind: &str, name: &str) -> Failure {
     )
 }
 
+fn incomplete(Failure { exit, message, .. }: Failure) -> Failure {
+    Failure::new(
+        exit,
+        format!("{message}\nthe copy is incomplete: remove what it has added before repeating it"),
+    )
+}
+
 impl Copy {
     /// The items must not depend on each other.
-    async fn send(&self, items: impl IntoIterator<Item = Command>) -> Result<(), Failure> {
+    async fn post(&self, items: impl IntoIterator<Item = Command>) -> Result<(), Failure> {
         let mut items = items.into_iter().map(|item| STANDARD.encode(item.encode())).peekable();
         while items.peek().is_some() {
             let (mut items_base64, mut bytes) = (Vec::new(), 0);
@@ -108,17 +131,14 @@ impl Copy {
                 bytes += item.len();
                 items_base64.push(item);
             }
-            let sent = self.api.post::<()>("/api/v1/backup/copy", &CopyRequest { items_base64 }).await;
-            sent.map_err(|Failure { exit, message, .. }| {
-                Failure::new(
-                    exit,
-                    format!(
-                        "{message}\nthe copy is incomplete: remove what it has added before repeating it"
-                    ),
-                )
-            })?;
+            self.api.post::<()>("/api/v1/backup/copy", &CopyRequest { items_base64 }).await?;
         }
         Ok(())
+    }
+
+    /// As [`Self::post`], for a step whose failure ends the copy.
+    async fn send(&self, items: impl IntoIterator<Item = Command>) -> Result<(), Failure> {
+        self.post(items).await.map_err(incomplete)
     }
 
     async fn change(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), Failure> {
@@ -148,28 +168,46 @@ impl Copy {
             Some(count) if count > 0 && !self.may_append => Err(Failure::new(
                 Exit::Unsafe,
                 format!(
-                    "{name:?} has messages ({count}), which the backup may have too; --append adds the copies after them"
+                    "{name:?} has messages ({count}), which the backup may have too; --append adds the copies after them, so \
+                     they are read last and retained longest"
                 ),
             )),
             Some(_) => Ok(()),
         }
     }
 
+    /// Reads these positions of a feed, a request's worth at a time.
+    fn batches(
+        &self,
+        feed: FeedId,
+        mut positions: impl Iterator<Item = u64>,
+    ) -> impl Iterator<Item = io::Result<Vec<Arc<Message>>>> {
+        let mut wanted = Vec::new();
+        std::iter::from_fn(move || {
+            let missing = BATCH_ITEMS - wanted.len();
+            wanted.extend(positions.by_ref().take(missing));
+            if wanted.is_empty() {
+                return None;
+            }
+            let records = self.messages.try_read_each(feed, &wanted, BATCH_BYTES as u64);
+            Some(records.map(|records| {
+                wanted.drain(..records.len());
+                records.iter().map(|record| self.dated(record)).collect()
+            }))
+        })
+    }
+
     async fn append(
         &self,
         sink: Sink,
         feed: FeedId,
-        runs: impl Iterator<Item = Range<u64>>,
+        positions: impl Iterator<Item = u64>,
     ) -> Result<u64, Failure> {
-        let (mut positions, mut count) = (runs.flatten(), 0);
-        let mut wanted: Vec<u64> = positions.by_ref().take(BATCH_ITEMS).collect();
-        while !wanted.is_empty() {
-            let records = self.messages.try_read_each(feed, &wanted, BATCH_BYTES as u64)?;
-            let messages = records.iter().map(|record| self.dated(record)).collect();
-            self.send([Command::Append { sink: sink.clone(), messages }]).await?;
-            count += records.len() as u64;
-            wanted.drain(..records.len());
-            wanted.extend(positions.by_ref().take(records.len()));
+        let mut count = 0;
+        for batch in self.batches(feed, positions) {
+            let messages = batch?;
+            count += messages.len() as u64;
+            self.send([Command::Append { sink: sink.clone(), messages, expected_offset: None }]).await?;
         }
         Ok(count)
     }
@@ -181,8 +219,9 @@ impl Copy {
         let (config, options) = (stream.config.clone(), stream.options);
         let declare = StreamCommand::Declare { name: name.clone(), config, options, replace: false };
         self.prepare(&name, live, Command::Stream(declare)).await?;
-        self.copied.stream_messages +=
-            self.append(Sink::Stream(name), stream.feed, stream.holes.runs(stream.offsets())).await?;
+        let counts = stream::append(self, &name, stream).await?;
+        self.copied.stream_messages += counts.copied;
+        self.copied.skipped_superseded += counts.superseded;
         Ok(())
     }
 
@@ -193,8 +232,7 @@ impl Copy {
         let (config, options) = (queue.config.clone(), queue.options);
         let declare = WorkCommand::Declare { name: name.clone(), config, options, replace: false };
         self.prepare(&name, live, Command::WorkQueue(declare)).await?;
-        self.copied.jobs +=
-            self.append(Sink::Queue(name), queue.feed, queue.unfinished(0).map(|job| job..job + 1)).await?;
+        self.copied.jobs += self.append(Sink::Queue(name), queue.feed, queue.unfinished(0)).await?;
         self.copied.skipped_dead_letters += queue.dead.size().messages;
         Ok(())
     }
@@ -209,12 +247,7 @@ impl Copy {
         self.change([Change::SetTenant { tenant: tenant.clone(), config: closed }]).await?;
 
         // Before its streams and queues exist, which would record them again.
-        let retained = self.state.retained();
-        let topics = retained.topics_from("").filter(|topic| tenant::of_topic(topic) == Some(tenant.name()));
-        let retained: Vec<_> = topics.filter_map(|topic| retained.get(topic)).collect();
-        self.send(retained.iter().map(|it| Command::Publish(Publish::new(self.rebased(Message::clone(it))))))
-            .await?;
-        self.copied.retained_messages = retained.len() as u64;
+        self.retained(tenant).await?;
 
         let is_own = |name: &Arc<str>| tenant.local_name(name).is_some() && flow_of_queue(name).is_none();
         for name in self.state.streams().iter().map(|it| it.0.clone()).filter(is_own).collect::<Vec<_>>() {
@@ -231,15 +264,34 @@ impl Copy {
         Ok(())
     }
 
+    async fn retained(&mut self, tenant: &Tenant) -> Result<(), Failure> {
+        // Services outside the tenant can have published to its topics since it was removed.
+        let filter = tenant.qualify("#");
+        let path = query("/api/v1/retained", &[("filter", Some(filter.as_str()))]);
+        let live = list::<RetainedItem>(&self.api, &path, 0).await.map_err(incomplete)?;
+        let live: HashSet<String> = live.items.into_iter().map(|item| item.info.topic).collect();
+
+        let retained = self.state.retained();
+        let topics = retained.topics_from("").filter(|topic| tenant::of_topic(topic) == Some(tenant.name()));
+        let saved = topics.filter_map(|topic| retained.get(topic));
+        let (superseded, missing): (Vec<_>, Vec<_>) =
+            saved.partition(|message| live.contains(message.topic()));
+        self.send(missing.iter().map(|it| Command::Publish(Publish::new(self.rebased(Message::clone(it))))))
+            .await?;
+        self.copied.retained_messages = missing.len() as u64;
+        self.copied.skipped_superseded += superseded.len() as u64;
+        Ok(())
+    }
+
     async fn ensure_removed(&self, tenant: &Tenant) -> Result<(), Failure> {
-        let mut query = Some(String::new());
-        while let Some(page) = query {
+        let mut parameters = Some(String::new());
+        while let Some(page) = parameters {
             let TenantPage { tenants, next } = self.api.get(&format!("/api/v1/tenants{page}")).await?;
             if tenants.iter().any(|it| it.name == tenant.name()) {
                 let what = format!("the tenant {tenant} exists; add --stream or --queue to copy into it");
                 return Err(Failure::new(Exit::Unsafe, what));
             }
-            query = next.map(|cursor| format!("?cursor={}", escape(&cursor)));
+            parameters = next.map(|cursor| format!("?cursor={}", escape(&cursor)));
         }
         Ok(())
     }

@@ -286,6 +286,12 @@ impl Cluster {
         self.feature_level >= V0_3
     }
 
+    /// [`Command::Append`](crate::Command::Append) can be conditional on a stream's next offset.
+    #[inline]
+    pub fn has_conditional_appends(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A session's queue can be [purged](crate::Command::PurgeSession).
     #[inline]
     pub fn can_purge_sessions(&self) -> bool {

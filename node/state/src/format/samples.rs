@@ -62,7 +62,14 @@ pub(super) fn samples_since_0_3() -> Samples {
         ("ArchiveReport", Command::Archive(crate::ArchiveCommand::Report(Box::new(report)))),
         ("ArchiveReset", Command::Archive(crate::ArchiveCommand::Reset { at_ms: 5 })),
         ("ArchiveRetire", Command::Archive(crate::ArchiveCommand::Retire)),
-        ("Append", Command::Append { sink: crate::Sink::Queue("q".into()), messages: vec![message()] }),
+        (
+            "Append",
+            Command::Append {
+                sink: crate::Sink::Queue("q".into()),
+                messages: vec![message()],
+                expected_offset: None,
+            },
+        ),
         ("PurgeSession", Command::PurgeSession { client: "c".into() }),
         (
             "RotateUsers",
@@ -472,6 +479,14 @@ pub(super) fn samples_since_0_4() -> Samples {
                 placement: Some(crate::FlowPlacement { node: 1, epoch: 2, trials: 3, moved_ms: 4 }),
                 ..FlowCommand::new("f".into(), 0, 1, FlowAction::Move)
             }),
+        ),
+        (
+            "ConditionalAppend",
+            Command::Append {
+                sink: crate::Sink::Stream("s".into()),
+                messages: Vec::new(),
+                expected_offset: Some(0),
+            },
         ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]

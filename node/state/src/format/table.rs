@@ -159,7 +159,7 @@ commands! {
     [54] since V0_3: Spill { clients };
     [55] since V0_3: Disconnecting { client, incarnation, discards_will, expiry_s };
     [56] since V0_3: Archive(command);
-    [57] since V0_3: Append { sink, messages };
+    [57] since V0_3: Append { sink, messages; 1 => expected_offset since V0_4 };
     [58] since V0_3: PurgeSession { client };
     [59] since V0_4: Credit(limits);
     [60] since V0_4: Identity(command);

@@ -363,7 +363,9 @@ impl State {
             Command::Flow(command) => return self.flow_handler(cx).apply(command),
             Command::Archive(command) => cluster.archive.apply(command, cx.index),
             Command::Identity(command) => cluster.change_identity(cx.origin, *command),
-            Command::Append { sink, messages } => return self.publish_handler(cx).append(sink, messages),
+            Command::Append { sink, messages, expected_offset } => {
+                return self.publish_handler(cx).append(sink, messages, *expected_offset);
+            }
             Command::Births(batch) => return self.birth_handler(cx).record(batch),
 
             Command::Delayed(change) => {

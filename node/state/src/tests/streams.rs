@@ -206,3 +206,19 @@ fn an_exhausted_disk_budget_refuses_the_publishers_of_a_stream() {
         assert!(!rig.is_refused("other"));
     }
 }
+
+#[test]
+fn a_conditional_append_overtakes_no_message_that_its_proposer_has_not_seen() {
+    let mut rig = rig();
+    let append = |expected_offset| Command::Append {
+        sink: crate::Sink::Stream("chat".into()),
+        messages: vec![Arc::new(message("chat/a", "copy", 1))],
+        expected_offset,
+    };
+    rig.publish(1, message("chat/a", "live", 1));
+    assert_eq!(rig.run(1, append(Some(0))), Outcome::Unchanged(crate::Unchanged::Conflict));
+    assert_eq!(contents(&rig), ["live"]);
+    assert_eq!(rig.run(1, append(Some(1))), Outcome::Counted(1));
+    assert_eq!(rig.run(1, append(None)), Outcome::Counted(1));
+    assert_eq!(contents(&rig), ["live", "copy", "copy"]);
+}

@@ -62,10 +62,20 @@ impl PublishHandler<'_> {
     }
 
     /// `Command::Append`. Counts the messages before the first that has no room.
-    pub(crate) fn append(&mut self, sink: &Sink, messages: &[Arc<Message>]) -> Outcome {
+    pub(crate) fn append(
+        &mut self,
+        sink: &Sink,
+        messages: &[Arc<Message>],
+        expected_offset: Option<u64>,
+    ) -> Outcome {
         let Self { cluster, routing, queues, cx, .. } = self;
         if routing.feed_of(sink).is_none() {
             return Outcome::Unchanged(Unchanged::NotFound);
+        }
+        if let (Sink::Stream(name), Some(offset)) = (sink, expected_offset)
+            && routing.streams.get(name).is_some_and(|stream| stream.offsets().end != offset)
+        {
+            return Outcome::Unchanged(Unchanged::Conflict);
         }
         let (mut room, mut taken) = (SinkRoom::default(), 0);
         for message in messages {
