@@ -53,6 +53,7 @@ mod flows;
 mod flows_backlogs;
 mod flows_circles;
 mod flows_faults;
+mod flows_placement;
 mod flows_policy;
 mod flows_protobuf;
 mod flows_sources;
