@@ -20,6 +20,7 @@ mod backlog_damage;
 mod backlog_limits;
 mod backlog_unreadable;
 mod backup;
+mod backup_copy;
 mod backup_generations;
 mod bad_input;
 mod bridge;

@@ -97,6 +97,13 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
                 .map_err(|_| refused("no memory for more users".into()))?;
             change(node, caller, "backup_copy", Change::SetUsers { users, replace }).await
         }
+        Command::Settings(Change::RotateUsers { users, grace_ms }) if users.len() <= BATCH_MAX => {
+            let _reserved = broker
+                .admission
+                .users(&users, true)
+                .map_err(|_| refused("no memory for the users' previous credentials".into()))?;
+            change(node, caller, "backup_copy", Change::RotateUsers { users, grace_ms }).await
+        }
         Command::Settings(
             setting @ (Change::SetTenant { .. }
             | Change::SetRules { .. }

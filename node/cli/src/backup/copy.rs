@@ -3,7 +3,7 @@
 mod guard;
 mod stream;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use api::queues::QueueList;
 use api::settings::RuleList;
 use api::streams::StreamList;
 use api::tenants::TenantPage;
-use auth::{Banned, Rule, Rules};
+use auth::{Banned, Rule, Rules, User};
 use backlog::MessageStore;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,7 +24,7 @@ use serde::Serialize;
 use state::{
     Change, Command, FeedId, Publish, Record, Sink, State, StreamCommand, WorkCommand, flow_of_queue,
 };
-use util::env;
+use util::env::{self, Instant};
 
 use super::{folder_of, open, usage_error, with_path};
 use crate::args::{CopyArgs, Format};
@@ -54,8 +54,9 @@ struct Copy {
     api: Api,
     state: State,
     messages: MessageStore,
-    /// What the clock of the backup would show now.
-    clock_ms: u64,
+    /// What the clock of the backup would have shown when the copy began.
+    began_ms: u64,
+    began: Instant,
     may_append: bool,
     may_discard: bool,
     copied: Copied,
@@ -69,13 +70,15 @@ pub(super) async fn run(args: CopyArgs, format: Format) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, "specify what to copy: --tenant, --stream or --queue"));
     }
     let backup = open(&file).map_err(usage_error(&file))?;
+    let began = env::now();
     let age_ms = env::wall_ms().saturating_sub(backup.header().made_at_ms);
     let scratch = tempfile::tempdir_in(folder_of(&file)).map_err(with_path(folder_of(&file)))?;
     let messages = MessageStore::open(&scratch.path().join("messages"))?;
     let state = backup.load(&messages).map_err(usage_error(&file))?;
     let mut copy = Copy {
         api: api.cluster_wide().await,
-        clock_ms: state.cluster().clock_ms() + age_ms,
+        began_ms: state.cluster().clock_ms() + age_ms,
+        began,
         state,
         messages,
         may_append: append,
@@ -121,6 +124,11 @@ fn incomplete(Failure { exit, message, .. }: Failure) -> Failure {
 }
 
 impl Copy {
+    /// What the clock of the backup would show now.
+    fn clock_ms(&self) -> u64 {
+        self.began_ms + (env::now() - self.began).as_millis() as u64
+    }
+
     /// The items must not depend on each other.
     async fn post(&self, items: impl IntoIterator<Item = Command>) -> Result<(), Failure> {
         let mut items = items.into_iter().map(|item| STANDARD.encode(item.encode())).peekable();
@@ -147,7 +155,7 @@ impl Copy {
 
     /// With the rest of its lifetime in place of its expiry time. If that is over, the cluster expires it as usual.
     fn rebased(&self, message: Message) -> Arc<Message> {
-        let left_ms = message.expires_at_ms.saturating_sub(self.clock_ms).max(message.expires_at_ms.min(1));
+        let left_ms = message.expires_at_ms.saturating_sub(self.clock_ms()).max(message.expires_at_ms.min(1));
         Arc::new(Message { expires_at_ms: left_ms, ..message })
     }
 
@@ -296,16 +304,39 @@ impl Copy {
         Ok(())
     }
 
+    /// A user in a grace period is added with the previous credentials, and rotated again for the rest of the period.
+    async fn users(&self, mut users: Vec<(Arc<str>, User)>) -> Result<(), Failure> {
+        let clock_ms = self.clock_ms();
+        let mut by_grace_end = BTreeMap::<u64, Vec<(Arc<str>, User)>>::new();
+        for (name, user) in &mut users {
+            if let Some((previous, until_ms)) = self.state.settings().previous_credentials(name)
+                && *until_ms > clock_ms
+            {
+                let current = std::mem::replace(user, previous.clone());
+                by_grace_end.entry(*until_ms).or_default().push((name.clone(), current));
+            }
+        }
+        self.change(
+            users.chunks(BATCH_ITEMS).map(|users| Change::SetUsers { users: users.into(), replace: false }),
+        )
+        .await?;
+        let mut rotations = Vec::new();
+        for (until_ms, users) in &by_grace_end {
+            let grace_ms = until_ms.saturating_sub(self.clock_ms());
+            rotations.extend(
+                users.chunks(BATCH_ITEMS).map(|users| Change::RotateUsers { users: users.into(), grace_ms }),
+            );
+        }
+        self.change(rotations).await
+    }
+
     /// Users, their quotas, groups and bans.
     async fn accounts(&mut self, tenant: &Tenant) -> Result<(), Failure> {
         let (settings, is_own) = (self.state.settings(), |name: &str| tenant.local_name(name).is_some());
         let mut users = settings.users(None, usize::MAX);
         users.retain(|(name, _)| is_own(name));
-        self.change(
-            users.chunks(BATCH_ITEMS).map(|users| Change::SetUsers { users: users.into(), replace: false }),
-        )
-        .await?;
         self.copied.users = users.len() as u64;
+        self.users(users).await?;
         let quotas = settings.all_user_quotas().filter(|(user, _)| is_own(user));
         self.change(
             quotas.map(|(user, quotas)| Change::SetUserQuotas { user: user.clone(), quotas: *quotas }),
@@ -319,15 +350,16 @@ impl Copy {
             let add = group.members.iter().cloned().collect();
             self.change([Change::SetMembers { group: name, add, remove: Vec::new() }]).await?;
         }
+        let clock_ms = self.clock_ms();
         let mut bans = settings.bans(None, usize::MAX);
         bans.retain(|(banned, ban)| {
             matches!(banned, Banned::Client(name) | Banned::User(name) if is_own(name))
-                && ban.until_ms.is_none_or(|ms| ms > self.clock_ms)
+                && ban.until_ms.is_none_or(|ms| ms > clock_ms)
         });
         self.change(bans.into_iter().map(|(banned, ban)| Change::Ban {
             banned,
             reason: ban.reason,
-            for_ms: ban.until_ms.map(|ms| ms - self.clock_ms),
+            for_ms: ban.until_ms.map(|ms| ms - clock_ms),
         }))
         .await
     }
