@@ -83,7 +83,7 @@ pub struct ArchiveRestored {
     pub until_ms: u64,
     /// The old cluster had handed over, its whole log was restored, and its flows had nothing left in their buffers.
     pub lossless: bool,
-    /// What `force` has overridden.
+    /// What `force` has overridden, what may be missing, and why the moment may be inexact.
     pub warnings: Vec<String>,
 }
 
