@@ -188,11 +188,16 @@ persistence:
 recover: ""
 
 archive:
-  # Archive the cluster continuously to this s3://BUCKET/PREFIX. Empty: disabled.
+  # Archive the cluster continuously to s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX. Empty: disabled.
   url: ""
-  # The Secret with the bucket's access-key-id and secret-access-key, and optionally its endpoint and region. Empty: the
-  # release's name with the suffix -archive.
+  # The Secret with the bucket's credentials, and optionally its endpoint, region and account
+  # (docs/reference/archive-storage.md). Rotated credentials need no restart. Empty: the release's name with the suffix -archive.
   existingSecret: ""
+  # Authenticate as serviceAccountName instead of with a key: IRSA or Pod Identity on EKS, or workload identity on AKS or GKE.
+  workloadIdentity: false
+  # Follow the archive instead of forming a cluster. Users, definitions and backups are left alone while this is set, so
+  # unset it after a promotion. Unsetting it earlier forms an empty cluster.
+  standby: false
 
 backup:
   # Scheduled backups, as file name and cron expression (UTC), such as {hour: "0 * * * *", night:

@@ -29,7 +29,7 @@ VERSIONS = ["1.27", "1.33", "1.37"]
 ADDED_LATER = [
     "commonLabels", "recover", "backup", "test", "extraObjects", "configCheck", "dashboard", "image.registry",
     "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds", "streams", "queues",
-    "rebalance", "definitions",
+    "rebalance", "definitions", "archive",
 ]
 # Rules of checkov that do not apply to an object, by its name without the hash.
 EXEMPT = {
@@ -51,6 +51,9 @@ REFUSED: list[tuple[dict, str]] = [
     ({"auth": {"users": ["alice"]}}, "auth.usersSecret"),
     ({"auth": {"rules": ["user alice may publish"]}}, "rules"),
     ({"backup": {"schedules": {"night": "daily"}}}, "schedules"),
+    ({"archive": {"url": "https://b/p"}}, "url"),
+    ({"archive": {"standby": True}}, "archive.url"),
+    ({"archive": {"url": "s3://b", "standby": True}, "backup": {"restore": "night"}}, "backup.restore"),
     ({"recover": "yes"}, "recover"),
     ({"recover": "rookery-3"}, "not a node of this release"),
     ({"backup": {"schedules": {"every-night-at-two-and-once-more-at-noon": "0 2,12 * * *"}}}, "is too long"),
@@ -98,6 +101,8 @@ ORDERED = {"filters": ["a"], "orderBy": "level:2"}
 ISSUER = {"enabled": True, "certManager": {"issuerRef": {"name": "ours"}}}
 TLS_ALONE = {"listeners": {"tcp": False}, "tls": ISSUER}
 ANNOTATED = {"ingress": {"enabled": True, "host": "a.example.org", "annotations": {"a": "b"}}}
+ARCHIVE = {"archive": {"url": "az://c/p", "existingSecret": "bucket", "workloadIdentity": True}}
+STANDBY = CHAT | {"archive": {"url": "gs://b/p", "standby": True}, "backup": BACKUPS, "rebalance": {"enabled": True}}
 # What values lead to: the path of a part of an object, and its value. None: it does not exist. A path continues into
 # strings that contain JSON or TOML, such as the commands of a job.
 MEANINGS: list[tuple[dict | str, str, object]] = [
@@ -155,6 +160,14 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"backup": BACKUPS}, f"{BACKUP} volumes backups persistentVolumeClaim claimName", "rookery-backups"),
     ({"backup": BACKUPS | {"containers": [{"name": "copy"}]}}, f"{BACKUP} containers 0 name", "copy"),
     ({"backup": BACKUPS | {"containers": [{"name": "copy"}]}}, f"{BACKUP} initContainers rookery args 4 1", "check"),
+    (ARCHIVE, f"{POD} volumes archive-credentials secret secretName", "bucket"),
+    (ARCHIVE, f"{ENV} ROOKERY__ARCHIVE__WORKLOAD_IDENTITY value", "true"),
+    (ARCHIVE, f"{POD} containers rookery readinessProbe httpGet path", "/readyz"),
+    (STANDBY, f"{POD} containers rookery readinessProbe httpGet path", "/readyz?standby=true"),
+    (STANDBY, f"{ENV} ROOKERY__ARCHIVE__STANDBY value", "true"),
+    (STANDBY, "CronJob rookery-backup-night spec suspend", True),
+    (STANDBY, f"{TEST} containers rookery args -1 1", "readiness"),
+    *((STANDBY, job, "one of 0 objects") for job in (JOB, STREAMS, REBALANCE)),
     ({"recover": "rookery-2"}, "StatefulSet rookery spec replicas", 0),
     ({"recover": "rookery-2"}, "StatefulSet rookery spec persistentVolumeClaimRetentionPolicy whenScaled", "Retain"),
     ({"recover": "rookery-2"}, f"{RECOVER} containers rookery args 4", "--yes"),

@@ -68,11 +68,22 @@
 {{- with (.Values.archive | default dict).url }}
 - name: ROOKERY__ARCHIVE__URL
   value: {{ quote . }}
-{{- range list "access-key-id" "secret-access-key" "endpoint" "region" }}
-- name: ROOKERY__ARCHIVE__{{ . | replace "-" "_" | upper }}
+# Files, unlike variables, follow a rotation of the Secret.
+- name: ROOKERY__ARCHIVE__CREDENTIALS_DIR
+  value: /run/secrets/archive-credentials
+{{- if $.Values.archive.workloadIdentity }}
+- name: ROOKERY__ARCHIVE__WORKLOAD_IDENTITY
+  value: "true"
+{{- end }}
+{{- if $.Values.archive.standby }}
+- name: ROOKERY__ARCHIVE__STANDBY
+  value: "true"
+{{- end }}
+{{- range list "endpoint" "region" "account" }}
+- name: ROOKERY__ARCHIVE__{{ upper . }}
   valueFrom:
     secretKeyRef:
-      name: {{ $.Values.archive.existingSecret | default (printf "%s-archive" $name) }}
+      name: {{ include "rookery.archiveSecret" $ }}
       key: {{ . }}
       optional: true
 {{- end }}

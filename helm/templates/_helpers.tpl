@@ -74,6 +74,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- .Values.api.tls.existingSecret | default (printf "%s-api-tls" (include "rookery.name" .)) }}
 {{- end }}
 
+{{- define "rookery.archiveSecret" -}}
+{{- .Values.archive.existingSecret | default (printf "%s-archive" (include "rookery.name" .)) }}
+{{- end }}
+
+{{/* Not empty for a standby, which has no cluster for jobs to administer. */}}
+{{- define "rookery.standby" -}}
+{{- if (.Values.archive | default dict).standby }}true{{ end }}
+{{- end }}
+
 {{/* The secrets with which nodes and jobs authenticate each other. */}}
 {{- define "rookery.secretVolumes" -}}
 - name: secrets
@@ -108,6 +117,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
   secret:
     secretName: {{ .Values.tls.clientCaSecret }}
 {{- end }}
+{{- if (.Values.archive | default dict).url }}
+- name: archive-credentials
+  secret:
+    secretName: {{ include "rookery.archiveSecret" . }}
+    defaultMode: 0440
+    optional: true
+{{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
 {{- end }}
@@ -129,6 +145,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if .Values.tls.clientCaSecret }}
 - name: client-ca
   mountPath: /run/secrets/client-ca
+  readOnly: true
+{{- end }}
+{{- if (.Values.archive | default dict).url }}
+- name: archive-credentials
+  mountPath: /run/secrets/archive-credentials
   readOnly: true
 {{- end }}
 {{- with .Values.extraVolumeMounts }}

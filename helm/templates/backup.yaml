@@ -41,6 +41,9 @@ spec:
   schedule: {{ $schedule | quote }}
   timeZone: Etc/UTC
   concurrencyPolicy: Forbid
+  {{- if include "rookery.standby" $ }}
+  suspend: true
+  {{- end }}
   jobTemplate:
     spec:
       backoffLimit: 2

@@ -13,6 +13,14 @@ cluster can check what exists there; others check the values.
 {{- if and $v.auth.users (not $v.auth.usersSecret) }}
 {{- fail "auth.users needs auth.usersSecret, a Secret with their passwords, keyed by username" }}
 {{- end }}
+{{- if include "rookery.standby" . }}
+{{- if not $v.archive.url }}
+{{- fail "archive.standby needs archive.url, the archive of the primary cluster" }}
+{{- end }}
+{{- if ($v.backup | default dict).restore }}
+{{- fail "archive.standby cannot be combined with backup.restore: remove one of them" }}
+{{- end }}
+{{- end }}
 {{- range $file, $_ := ($v.backup | default dict).schedules }}
 {{- if gt (len (printf "%s-backup-%s" $name $file)) 52 }}
 {{- fail (printf "backup.schedules: %s is too long for a CronJob name in this release: use a shorter name" $file) }}

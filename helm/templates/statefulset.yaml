@@ -115,7 +115,7 @@ spec:
             failureThreshold: 900
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /readyz{{ if include "rookery.standby" . }}?standby=true{{ end }}
               port: api
               scheme: HTTPS
             periodSeconds: 2

@@ -13,6 +13,10 @@ attempt skips them.
 {{- end }}
 {{- $wanted := int .Values.replicas }}
 {{- if and (gt $now $wanted) (not .Values.recover) }}
+{{- /* The chart cannot tell whether a standby has been promoted, and so has members to remove. */}}
+{{- if include "rookery.standby" . }}
+{{- fail "replicas: a standby cannot be scaled down. If it has been promoted, unset archive.standby first; otherwise reinstall it" }}
+{{- end }}
 {{- if not $running }}
 {{- fail (printf "replicas: the release is stopped, so no node can be decommissioned. Start it with replicas=%v first, then scale down" $now) }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- /* Applies the definitions of the release. */}}
 {{- $file := include "rookery.definitions" . }}
-{{- if and $file (not .Values.recover) }}
+{{- if and $file (not .Values.recover) (not (include "rookery.standby" .)) }}
 {{- $options := .Values.definitions | default dict }}
 {{- if not $options.file }}
 {{- /* An entry of `streams` sets the retention unconditionally, and removing an entry deletes nothing. */}}

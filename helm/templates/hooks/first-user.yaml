@@ -1,8 +1,8 @@
 {{- /*
 Applies the users and rules of the values. Upgrades do so too: the installation may have failed before that, or may have
-allowed anonymous clients. With `recover`, no node runs.
+allowed anonymous clients. With `recover`, no node runs, and a standby gets its users from the archive.
 */}}
-{{- if not .Values.recover }}
+{{- if not (or .Values.recover (include "rookery.standby" .)) }}
 {{- $name := include "rookery.name" . }}
 {{- $auth := include "rookery.auth" . }}
 {{- $api := include "rookery.asAdministrator" . | fromYamlArray }}

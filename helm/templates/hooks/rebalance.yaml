@@ -3,7 +3,7 @@ Evens out the connections once all pods of an upgrade are ready. It disconnects 
 may read the StatefulSet, and nothing else.
 */}}
 {{- $rebalance := .Values.rebalance | default dict }}
-{{- if and $rebalance.enabled (not .Values.recover) }}
+{{- if and $rebalance.enabled (not .Values.recover) (not (include "rookery.standby" .)) }}
 {{- $set := include "rookery.name" . }}
 {{- $name := printf "%s-rebalance" $set }}
 {{- $annotations := dict "helm.sh/hook" "post-upgrade" "helm.sh/hook-weight" "4" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}

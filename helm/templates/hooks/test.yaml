@@ -1,9 +1,13 @@
 {{- /*
 `helm test`: checks that all nodes are healthy, and that a subscriber on the last gets what is published on the first.
-If nodes accept only TLS, both use a name that the certificate has.
+If nodes accept only TLS, both use a name that the certificate has. A standby only has to be ready for a failover.
 */}}
 {{- $api := include "rookery.asAdministrator" . | fromYamlArray }}
 {{- $wait := list "cluster" "status" "--wait" (printf "--nodes=%v" .Values.replicas) "--timeout=1m" }}
+{{- $standby := include "rookery.standby" . }}
+{{- if $standby }}
+{{- $wait = list "archive" "readiness" "--wait" }}
+{{- end }}
 {{- $steps := list (concat $wait $api) }}
 {{- $tls := .Values.tls }}
 {{- $urls := list }}
@@ -23,7 +27,7 @@ If nodes accept only TLS, both use a name that the certificate has.
 {{- $authority = include "rookery.tlsSecret" . }}
 {{- end }}
 {{- $volumes := list }}
-{{- if and $urls .Values.auth.user (not .Values.auth.allowAnonymous) }}
+{{- if and $urls (not $standby) .Values.auth.user (not .Values.auth.allowAnonymous) }}
 {{- $topic := printf "%s/helm-test" (include "rookery.name" .) }}
 {{- $login := list "--qos=1" "--username" .Values.auth.user "--password-file=/run/secrets/rookery/password" }}
 {{- if and $authority (not (hasPrefix "mqtt:" (first $urls))) }}
