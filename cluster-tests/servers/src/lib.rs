@@ -4,6 +4,7 @@
 //! This is a crate of its own so that the tests of the connectors need not build a node.
 
 mod clickhouse;
+mod cloud_storage;
 mod haproxy;
 mod hook;
 mod http;
@@ -30,6 +31,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub use clickhouse::ClickHouse;
+pub use cloud_storage::CloudStorage;
 pub use haproxy::HaProxy;
 pub use hook::{Answer, Hook, Request};
 pub use influxdb::InfluxDb;

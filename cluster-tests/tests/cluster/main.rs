@@ -12,6 +12,7 @@ mod alone;
 mod api_access;
 mod archive;
 mod archive_region;
+mod archive_storage;
 mod archive_standby;
 mod authentication;
 mod backlog;
