@@ -205,20 +205,21 @@ impl Archive {
     /// Fences the present owner off: its next write finds the number taken.
     pub async fn take_over(&self, owner: &str) -> Result<()> {
         self.probe().await?;
-        let deadline = env::now() + TAKEOVER_TIMEOUT;
+        // Starts with the first lost race: on a slow link, reading the tip alone takes longer.
+        let mut deadline = None;
         loop {
             let Tip { number, mut head } = self.tip().await?;
             if head.owner == owner {
                 return Ok(());
             }
-            if env::now() > deadline {
-                let what = "the old cluster uploads too often to be fenced; stop it, or use `rookery archive handover`";
-                return Err(Error::Refused(what.to_owned()));
-            }
             head.fences.insert(number + 1, std::mem::replace(&mut head.owner, owner.to_owned()));
             let marker = Head { number: number + 1, last_entry: None, is_final: false, ..head };
             if self.append(&marker, Vec::new()).await? {
                 return Ok(());
+            }
+            if env::now() > *deadline.get_or_insert(env::now() + TAKEOVER_TIMEOUT) {
+                let what = "the old cluster uploads too often to be fenced; stop it, or use `rookery archive handover`";
+                return Err(Error::Refused(what.to_owned()));
             }
         }
     }

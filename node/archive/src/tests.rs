@@ -83,6 +83,37 @@ async fn a_takeover_blocks_the_old_owner_despite_damage_and_retention() {
     assert!(!archive.append(&Head { number: head.number + 1, ..head }, Vec::new()).await.unwrap());
 }
 
+/// Every read takes as long as a full segment does at 1 Mbit/s.
+struct SlowLink(MemoryStore);
+
+#[async_trait::async_trait]
+impl store::Store for SlowLink {
+    async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        store::Store::create(&self.0, name, bytes).await
+    }
+
+    async fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        tokio::time::sleep(std::time::Duration::from_secs(OBJECT_BYTES as u64 / 125_000)).await;
+        store::Store::get(&self.0, name).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<store::Listing> {
+        store::Store::list(&self.0, folder).await
+    }
+
+    async fn delete(&self, names: Vec<String>) -> Result<()> {
+        store::Store::delete(&self.0, names).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_succeeds_over_a_slow_link() {
+    let (store, mut archive, _) = filled().await;
+    archive.store = std::sync::Arc::new(SlowLink(store));
+    archive.take_over("new").await.unwrap();
+    assert_eq!(archive.tip().await.unwrap().head.owner, "new");
+}
+
 #[cfg(feature = "object-store")]
 #[test]
 fn missing_credentials_are_an_error_rather_than_a_fallback() {
