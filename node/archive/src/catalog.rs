@@ -25,6 +25,15 @@ pub struct Head {
     pub number: u64,
     /// The only cluster that may append.
     pub owner: String,
+    /// The ID that the owner shares with its ancestors and successors. Empty: release 0.3 wrote the segment.
+    #[serde(default)]
+    pub lasting_id: String,
+    /// The token of the leader that wrote it, which tells the owner from a copy of its disks. 0: it has none.
+    #[serde(default)]
+    pub writer: u64,
+    /// Segments that such a copy has appended. They are no part of the owner's history.
+    #[serde(default)]
+    pub foreign: Vec<RangeInclusive<u64>>,
     /// The empty segment of each promotion, and the cluster that it has replaced. These segments are never deleted: that
     /// cluster may try to write one at any later time.
     pub fences: BTreeMap<u64, String>,
@@ -176,6 +185,7 @@ impl Head {
         };
         let count = older.iter().enumerate().take_while(is_expired).count();
         self.bases.drain(..count);
+        self.foreign.retain(|segments| *segments.end() >= self.bases[0].first_segment);
         self.gap.take_if(|(found_ms, _)| *found_ms < cutoff_ms.max(self.bases[0].reset_ms));
     }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! log/<number / 1000>/<number>      frames of length u32 │ bytes: the header as JSON, then Raft log entries
 //! base/<first segment>-<id>/<part>  a backup file, in parts
-//! probe                             empty
+//! probe, writer, rival              empty
 //! ```
 
 use std::collections::BTreeMap;
@@ -213,7 +213,7 @@ impl Archive {
                 return Ok(());
             }
             head.fences.insert(number + 1, std::mem::replace(&mut head.owner, owner.to_owned()));
-            let marker = Head { number: number + 1, last_entry: None, is_final: false, ..head };
+            let marker = Head { number: number + 1, writer: 0, last_entry: None, is_final: false, ..head };
             if self.append(&marker, Vec::new()).await? {
                 return Ok(());
             }

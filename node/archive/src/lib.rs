@@ -8,12 +8,14 @@
 //! timeline  maps dates to segments across steps of the cluster's clock
 //! layout    `Archive`: segments and bases as named objects
 //! reports   the heartbeats of standby nodes, and the receipt of a handover
+//! markers   reveal an emptied bucket and a second writer
 //! upkeep    verification and retention
 //! ```
 
 mod catalog;
 mod envelope;
 mod layout;
+mod markers;
 mod memory;
 #[cfg(feature = "object-store")]
 mod remote;

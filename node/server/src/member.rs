@@ -298,6 +298,16 @@ impl Member {
         self.broker.state().cluster().archive().is_retired
     }
 
+    pub fn role(&self) -> state::ClusterRole {
+        self.broker.state().cluster().role()
+    }
+
+    /// The ID by which other brokers know the cluster. Unlike the Raft cluster ID, it survives restores and recoveries.
+    pub fn lasting_id(&self) -> String {
+        let inherited = self.broker.state().cluster().identity().inherited_id.clone();
+        inherited.map_or_else(|| self.channels.identity().cluster.to_string(), |id| id.to_string())
+    }
+
     pub fn id(&self) -> NodeId {
         self.raft.id()
     }

@@ -1,12 +1,14 @@
 //! Archives a cluster while this node leads it. Nothing here is on the path of an acknowledgement.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archive, Base, ClockReading, Damage, Error, Head, Result, Tip, Verifier};
+use archive::{Archive, Base, ClockReading, Damage, Error, Head, OBJECT_BYTES, Result, Tip, Verifier};
+use bytes::Bytes;
 use config::ArchiveConfig;
 use parking_lot::Mutex;
-use state::{ArchiveCommand, ArchiveReport, ArchiveState};
+use state::{ArchiveCommand, ArchivePosition, ArchiveReport, ArchiveState, IdentityCommand, LogIndex};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 use util::env::{self, Instant};
@@ -16,6 +18,13 @@ use super::{RETIRED, base};
 use crate::Member;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How often an idle or a refused writer looks at the archive, and how often a writer looks for a rival.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// A rival that has not reported itself for this long is gone.
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(15);
+const RIVAL: &str = "a second cluster, which runs on a copy of this one's disks, is trying to write to the archive. Only this \
+                     cluster is archived: give the copy its own archive.url, or run `rookery archive claim` on the other \
+                     cluster if that is the original";
 /// Bounds the backoff of bases and verifications, which are costly to repeat.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A report is repeated this often, so that its absence shows.
@@ -35,7 +44,31 @@ pub async fn run(member: Arc<Member>, archive: Archive, config: ArchiveConfig) {
             }
         }
     };
-    tokio::join!(follow_state(&member), lead);
+    tokio::join!(follow_state(&member), announce_location(&member, location_of(&config)), lead);
+}
+
+/// Identifies the configured archive among the members.
+fn location_of(config: &ArchiveConfig) -> u32 {
+    let url = config.url.as_ref().map(ToString::to_string).unwrap_or_default();
+    let endpoint = config.endpoint.as_ref().map(ToString::to_string).unwrap_or_default();
+    crc32c::crc32c(format!("{url} {endpoint}").as_bytes())
+}
+
+/// Lets the leader tell a move of the whole cluster from one node with a wrong setting.
+async fn announce_location(member: &Member, location: u32) {
+    let mut ticks = env::ticks(INTERVAL);
+    while !member.is_retired() {
+        let is_due = {
+            let state = member.broker.state();
+            let cluster = state.cluster();
+            cluster.has_identity() && cluster.identity().location_of(member.id()) != Some(location)
+        };
+        if is_due && member.broker.node.may_acknowledge() {
+            // The next tick repeats it if it fails.
+            let _ = member.broker.node.log.change_identity(IdentityCommand::Locate(location)).await;
+        }
+        ticks.tick().await;
+    }
 }
 
 fn state_of(member: &Member) -> ArchiveState {
@@ -104,6 +137,7 @@ enum Task {
     Log,
     Base,
     Upkeep,
+    Rival,
 }
 
 /// Changes of the catalog that wait for the next segment.
@@ -118,12 +152,14 @@ pub(super) struct Archiver<'a> {
     pub member: &'a Member,
     pub archive: &'a Archive,
     config: &'a ArchiveConfig,
+    /// See [`ArchivePosition::location`].
+    pub location: u32,
     /// Of the newest segment, while it is known to be this cluster's.
     pub head: Mutex<Option<Head>>,
     pub amendments: Mutex<Amendments>,
     report: watch::Sender<ArchiveReport>,
     /// By [`Task`].
-    errors: Mutex<[Option<String>; 3]>,
+    errors: Mutex<[Option<String>; 4]>,
     began: Instant,
     /// The date of the previous leader's last report; 0: there is none.
     inherited_date_ms: u64,
@@ -141,6 +177,7 @@ impl<'a> Archiver<'a> {
             member,
             archive,
             config,
+            location: location_of(config),
             head: Mutex::default(),
             amendments: Mutex::default(),
             report: watch::Sender::new(state_of(member).last_report),
@@ -150,7 +187,13 @@ impl<'a> Archiver<'a> {
         };
         // Before the first round, which can finish in its first poll.
         let reports = this.report.subscribe();
-        tokio::join!(this.ship_log(), this.write_bases(), this.maintain(), this.publish_reports(reports));
+        tokio::join!(
+            this.ship_log(),
+            this.write_bases(),
+            this.maintain(),
+            this.watch_for_rival(),
+            this.publish_reports(reports)
+        );
     }
 
     pub fn state(&self) -> ArchiveState {
@@ -159,6 +202,15 @@ impl<'a> Archiver<'a> {
 
     pub fn date_ms(&self) -> u64 {
         self.member.broker.node.date_ms()
+    }
+
+    /// Committed entries from the start of `range`, as many as fit into a segment. None if the first was purged.
+    pub async fn read_log(&self, range: RangeInclusive<LogIndex>) -> Result<Vec<Bytes>> {
+        if range.is_empty() {
+            return Ok(Vec::new());
+        }
+        let log = self.member.raft.committed_log().clone();
+        Ok(env::blocking(move || log.read(range, OBJECT_BYTES)).await?)
     }
 
     /// The oldest moment that has to stay restorable, on the timeline of `head`, which may not have seen a clock step yet.
@@ -196,8 +248,48 @@ impl<'a> Archiver<'a> {
     async fn ship_log(&self) {
         let (mut shipper, mut ticks) = (Shipper::new(self), env::ticks(INTERVAL));
         loop {
-            self.note(Task::Log, shipper.round().await, INTERVAL);
+            let shipped = shipper.round().await;
+            let is_refused = matches!(shipped, Err(Error::Refused(_)));
+            self.note(Task::Log, shipped, INTERVAL);
+            if is_refused {
+                // Each attempt lists the bucket, and a refusal lasts until an operator acts.
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
             ticks.tick().await;
+        }
+    }
+
+    async fn watch_for_rival(&self) {
+        let mut seen: Option<Instant> = None;
+        // An immutable bucket keeps the marker, which then says nothing about the present.
+        let mut is_undeletable = false;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let is_writer = self.head.lock().is_some();
+            // The other tasks report an outage.
+            if is_writer && matches!(self.archive.has_rival().await, Ok(true)) {
+                if !is_undeletable {
+                    seen = Some(env::now());
+                }
+                is_undeletable = self.archive.clear_rival().await.is_err();
+            }
+            let is_contested = seen.is_some_and(|seen| env::now() - seen < RIVAL_TIMEOUT);
+            let result = if is_contested { Err(Error::Refused(RIVAL.to_owned())) } else { Ok(()) };
+            self.note(Task::Rival, result, INTERVAL);
+        }
+    }
+
+    /// Commits the newest segment's number. The next report repeats it if it fails.
+    async fn record_position(&self) {
+        let newest = self.head.lock().as_ref().map(|head| (head.number, head.writer));
+        let Some((segment, writer)) = newest else { return };
+        let position = ArchivePosition { location: self.location, segment, writer };
+        let is_due = {
+            let state = self.member.broker.state();
+            state.cluster().has_identity() && state.cluster().identity().position != Some(position)
+        };
+        if is_due {
+            let _ = self.member.broker.node.log.change_identity(IdentityCommand::Advance(position)).await;
         }
     }
 
@@ -262,7 +354,9 @@ impl<'a> Archiver<'a> {
             let _ = tokio::time::timeout(REPORT_INTERVAL, reports.changed()).await;
             let report = ArchiveReport { reported_ms: self.date_ms(), ..reports.borrow_and_update().clone() };
             let command = ArchiveCommand::Report(Box::new(report));
-            if self.member.broker.node.log.change_archive(command).await.is_ok() {
+            let log = &self.member.broker.node.log;
+            let ((), reported) = tokio::join!(self.record_position(), log.change_archive(command));
+            if reported.is_ok() {
                 // Nothing is retained before the first report, and an erasure can purge the log within a tick.
                 retain_unarchived_log(self.member);
             } else {

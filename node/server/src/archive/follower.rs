@@ -1,6 +1,7 @@
 //! Fetches a base and the segments after it for a [`Replay`].
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use archive::{Archive, Base, ClockDoubt, Error, Head, RestorePoint, Result, Segment, Timeline};
@@ -23,6 +24,8 @@ pub(super) struct Follower {
     pub replay: Option<Replay>,
     chain: u64,
     next_segment: u64,
+    /// See [`Head::foreign`].
+    foreign: Vec<RangeInclusive<u64>>,
     /// The first segment of the newest base that was tried.
     newest_base: u64,
     /// The replay has what the cluster had applied by then.
@@ -41,6 +44,7 @@ impl Follower {
             replay: None,
             chain: 0,
             next_segment: 0,
+            foreign: Vec::new(),
             newest_base: 0,
             until_ms: 0,
             is_final: false,
@@ -77,7 +81,12 @@ impl Follower {
         };
         self.clock_warning = point.doubt.map(clock_warning);
         let bases: Vec<&Base> = tip.head.bases.iter().filter(|base| point.follows(base)).collect();
-        // An archive that was emptied starts over at the first number.
+        self.foreign.clone_from(&tip.head.foreign);
+        // The owner disowns the segments of a copy only after they were written, so the replay may include some.
+        if self.foreign.iter().any(|segments| (self.chain..self.next_segment).contains(segments.start())) {
+            self.clear().await?;
+        }
+        // Another cluster starts an emptied archive over at the first number.
         if until_ms.is_some() || self.replay.is_none() || tip.number + 1 < self.next_segment {
             if bases.is_empty() {
                 return Err(out_of_range(&tip.head, point.date_ms));
@@ -166,6 +175,12 @@ impl Follower {
                 "the log continues at {}, from a new base",
                 shown_date(head.until_ms)
             )));
+        }
+        let owner = self.replay.as_ref().and_then(Replay::archive_owner);
+        // A promotion's segment has a new owner, and no entries.
+        let is_stranger = head.last_entry.is_some() && owner.is_some_and(|owner| owner != head.owner);
+        if is_stranger || self.foreign.iter().any(|segments| segments.contains(&head.number)) {
+            return Err(Error::Gap(format!("another cluster wrote segment {}", head.number)));
         }
         let Some(mut replay) = self.replay.take() else { return Ok(false) };
         let correction_ms = timeline.correction_ms(head.number);

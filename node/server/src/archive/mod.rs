@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! archiver  the leader's tasks;  shipper: uploads the log;  base: streams a backup to and from the archive
+//! ownership finds where the leader may append;  history: tells its archive from a lost or a copy's one
 //! replay    applies archived entries outside Raft;  follower: fetches them;  poll_schedule: says when
 //! standby   keeps a follower current, and turns it into the first state of a cluster
 //! failover  whether a standby could take over now
@@ -11,6 +12,8 @@ mod archiver;
 mod base;
 mod failover;
 mod follower;
+mod history;
+mod ownership;
 mod poll_schedule;
 mod replay;
 mod shipper;

@@ -36,6 +36,11 @@ impl Replay {
         Ok(Self { collected: (messages.disk_bytes(), state.erasures()), state, messages, index, cluster })
     }
 
+    /// The name under which the replayed cluster writes its archive.
+    pub(super) fn archive_owner(&self) -> Option<String> {
+        self.state.cluster().archive().owner.clone().or_else(|| self.cluster.map(|id| id.to_string()))
+    }
+
     /// Applies an entry, unless the state has it already. Returns false instead if it is later than `clock_ms` on the
     /// replicated clock.
     ///

@@ -1,32 +1,31 @@
 //! Uploads the committed log, one numbered segment after the other.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use accounting::{Category, Owner};
-use archive::{ClockReading, Error, Head, OBJECT_BYTES, Result, Tip};
+use archive::{ClockReading, Error, Head, Result, Tip};
 use bytes::Bytes;
 use cluster::raft::CommittedEntry;
 use crc32c::crc32c;
-use state::{ArchiveCommand, Command, LogIndex};
+use state::{Command, LogIndex};
 use tracing::warn;
 use util::env::{self, Instant};
 
-use super::RETIRED;
-use super::archiver::{Archiver, owner_of, read_clocks};
+use super::archiver::{Archiver, CHECK_INTERVAL, read_clocks};
+use super::ownership::{Opening, Ownership};
 
 /// How long housekeeping alone waits. An idle cluster would otherwise upload 86,400 objects a day.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// A larger entry is not decoded to see whether it is housekeeping.
 const HOUSEKEEPING_BYTES_MAX: usize = 4 << 10;
-const FOREIGN: &str =
-    "the archive belongs to another cluster, so this one is not archived; set a new archive.url";
 
 pub(super) struct Shipper<'a> {
     archiver: &'a Archiver<'a>,
+    ownership: Ownership<'a>,
     /// `None`: it has to be read from the archive.
     tip: Option<Tip>,
     next_idle_upload: Instant,
+    next_check: Instant,
     /// When the log last had nothing new but housekeeping.
     idle_ms: u64,
 }
@@ -44,21 +43,29 @@ impl<'a> Shipper<'a> {
         // The previous leader would have reported a change within a second.
         let is_recent = Duration::from_millis(now_ms.saturating_sub(last.reported_ms)) < 2 * IDLE_INTERVAL;
         let idle_ms = last.behind_since_ms.unwrap_or(if is_recent { now_ms } else { 0 });
-        Self { archiver, tip: None, next_idle_upload: env::now(), idle_ms }
+        Self {
+            archiver,
+            ownership: Ownership::new(archiver),
+            tip: None,
+            next_idle_upload: env::now(),
+            next_check: env::now(),
+            idle_ms,
+        }
     }
 
     /// Uploads the log up to the applied index. After an error or a conflict, the next round resumes from the archive's
     /// tip. This is safe even if another leader wrote it, because committed entries are identical on all nodes.
     pub async fn round(&mut self) -> Result<()> {
         let Archiver { member, amendments, .. } = self.archiver;
-        let Tip { number, mut head } = match self.tip.take() {
+        self.ownership.register().await?;
+        let tip = match self.tip.take() {
             Some(tip) => tip,
-            None => self.find_tip().await?,
+            None => match self.open().await? {
+                Opening::Continue(tip) => tip,
+                Opening::NewChain(before, cause) => return self.begin_chain(before, cause).await,
+            },
         };
-        if number > head.number || head.last_entry.is_none() {
-            let cause = (number > head.number).then(|| format!("segment {number} of the log is damaged"));
-            return self.begin_chain(Head { number, ..head }, cause).await;
-        }
+        let Tip { number, mut head } = tip;
         // In this order, so that the entries up to the target cover the other three.
         let (amended, state, clocks) = (amendments.lock().clone(), self.archiver.state(), self.clocks(&head));
         let now_ms = clocks.date_ms;
@@ -80,6 +87,9 @@ impl<'a> Shipper<'a> {
             };
             let is_complete = last.0 == target;
             if std::mem::take(&mut may_wait) && is_complete && entries.iter().all(is_housekeeping) {
+                if !self.is_undisturbed(&head).await? {
+                    return self.reopen().await;
+                }
                 if is_current && head.current_base().is_some() {
                     self.idle_ms = now_ms;
                     self.archiver.report(|report| report.behind_since_ms = None);
@@ -120,37 +130,47 @@ impl<'a> Shipper<'a> {
         if is_known { reading } else { ClockReading { offset_ms: previous.clock_offset_ms, ..reading } }
     }
 
-    async fn find_tip(&mut self) -> Result<Tip> {
-        let Archiver { member, archive, .. } = self.archiver;
+    async fn open(&self) -> Result<Opening> {
         self.archiver.report(|report| {
             report.behind_since_ms =
                 report.behind_since_ms.or(report.periods.last().map(|last| self.idle_ms.max(*last.end())));
         });
-        let (mut tip, owner) = (archive.tip().await?, owner_of(member));
-        if tip.head.number == 0 {
-            tip.head.owner.clone_from(&owner);
+        let opening = self.ownership.open().await?;
+        if let Opening::Continue(tip) = &opening {
+            self.publish(&tip.head);
         }
-        if tip.head.owner != owner {
-            *self.archiver.head.lock() = None;
-            self.archiver.report(|report| report.periods.clear());
-            let is_replaced = tip.head.fences.values().any(|former| *former == owner);
-            if is_replaced && !self.archiver.state().is_retired {
-                // The next round repeats it if it fails.
-                let _ = member.broker.node.log.change_archive(ArchiveCommand::Retire).await;
-            }
-            return Err(Error::Refused(if is_replaced { RETIRED } else { FOREIGN }.to_owned()));
-        }
-        self.publish(&tip.head);
-        archive.probe().await?;
-        Ok(tip)
+        self.archiver.archive.probe().await?;
+        self.archiver.archive.mark_in_use().await?;
+        Ok(opening)
     }
 
-    async fn read(&self, range: RangeInclusive<LogIndex>) -> Result<Vec<Bytes>> {
-        if range.is_empty() {
-            return Ok(Vec::new());
+    /// Reads the tip again without waiting for the next round. It may be a promotion, and whatever this cluster
+    /// acknowledges until it retires is lost to its successor.
+    async fn reopen(&mut self) -> Result<()> {
+        // A new chain is left to the next round, which reads the tip again just before it appends.
+        if let Opening::Continue(tip) = self.open().await? {
+            self.tip = Some(tip);
         }
-        let log = self.archiver.member.raft.committed_log().clone();
-        Ok(env::blocking(move || log.read(range, OBJECT_BYTES)).await?)
+        Ok(())
+    }
+
+    /// False if the bucket was emptied, or the directory unmounted.
+    async fn is_in_place(&self) -> Result<bool> {
+        let is_in_use = self.archiver.archive.is_in_use().await?;
+        if !is_in_use {
+            // The deletion may have spared the newest segment, so have the rest verified at once.
+            self.archiver.report(|report| report.verified_segment = 0);
+        }
+        Ok(is_in_use)
+    }
+
+    /// Whether the archive still ends with `head`. Without uploads, no collision would reveal a second writer.
+    async fn is_undisturbed(&mut self, head: &Head) -> Result<bool> {
+        if head.is_final || env::now() < self.next_check {
+            return Ok(true);
+        }
+        self.next_check = env::now() + CHECK_INTERVAL;
+        Ok(self.is_in_place().await? && self.archiver.archive.try_segment(head.number + 1).await?.is_none())
     }
 
     /// The entries of the next segment, and its [`Head::last_entry`]. `None`: this node's log does not continue the chain.
@@ -158,10 +178,14 @@ impl<'a> Shipper<'a> {
         let Some((index, checksum)) = head.last_entry.filter(|(index, _)| *index <= target) else {
             return Ok(None);
         };
-        let entries = self.read(index + 1..=target).await?;
+        let entries = self.archiver.read_log(index + 1..=target).await?;
         // Read second, so that a purge in between is noticed.
-        let is_continued =
-            self.read(index..=index).await?.first().is_some_and(|entry| crc32c(entry) == checksum);
+        let is_continued = self
+            .archiver
+            .read_log(index..=index)
+            .await?
+            .first()
+            .is_some_and(|entry| crc32c(entry) == checksum);
         let last = (index + entries.len() as u64, entries.last().map_or(checksum, |entry| crc32c(entry)));
         Ok(is_continued.then_some((last, entries)))
     }
@@ -176,19 +200,19 @@ impl<'a> Shipper<'a> {
         if (target + 1..=member.raft.applied_index()).contains(&index) {
             return Ok(());
         }
-        let cause =
-            format!("the Raft log after entry {index} was purged or rolled back before it was uploaded");
+        let cause = format!("the Raft log after entry {index} was purged before it was uploaded");
         self.begin_chain(head, Some(cause)).await
     }
 
     /// Nothing in the new chain is restorable until it has a base.
     async fn begin_chain(&mut self, before: Head, cause: Option<String>) -> Result<()> {
         let (clocks, index) = (self.clocks(&before), self.archiver.member.raft.applied_index());
-        let Some(entry) = self.read(index..=index).await?.pop() else { return Ok(()) };
+        let Some(entry) = self.archiver.read_log(index..=index).await?.pop() else { return Ok(()) };
         let mut head = Head {
             number: before.number + 1,
             chain: before.number + 1,
             last_entry: Some((index, crc32c(&entry))),
+            is_final: false,
             ..before
         };
         head.observe(&clocks);
@@ -211,11 +235,13 @@ impl<'a> Shipper<'a> {
         head.log_bytes += bytes;
         let cutoff_ms = self.archiver.cutoff_ms(head);
         head.expire(cutoff_ms);
-        if !self.archiver.archive.append(head, entries).await? {
-            // It may be a promotion, and whatever this cluster acknowledges until it retires is lost to its successor.
-            self.tip = Some(self.find_tip().await?);
+        head.writer = self.ownership.token;
+        head.lasting_id = self.archiver.member.lasting_id();
+        if !(self.is_in_place().await? && self.archiver.archive.append(head, entries).await?) {
+            self.reopen().await?;
             return Ok(false);
         }
+        self.ownership.written = Some(head.clone());
         self.publish(head);
         Ok(true)
     }
