@@ -132,8 +132,8 @@ fn failover(node: &Node) -> Option<Alarm> {
     node.standby()?;
     let readiness = crate::routes::failover::readiness(node);
     let expects_standby = !readiness.standby_nodes.is_empty() || node.config().archive.require_standby;
-    let is_retired = node.member().is_some_and(|member| member.is_retired());
-    if !expects_standby || is_retired || readiness.problems.is_empty() {
+    let can_fail_over = node.member().is_none_or(|member| member.role() == state::ClusterRole::Primary);
+    if !expects_standby || !can_fail_over || readiness.problems.is_empty() {
         return None;
     }
     let problems = readiness.problems.join("; ");

@@ -2,11 +2,13 @@
 //! by itself, so the answer does not depend on a quorum.
 //!
 //! ```text
-//! headroom  a standby node's memory and disk
-//! assess    the verdict on a standby, from the reports of its nodes
+//! headroom     a standby node's memory and disk
+//! disturbance  an emptied or contested archive, as a standby sees it
+//! assess       the verdict on a standby, from the reports of its nodes
 //! ```
 
 mod assess;
+mod disturbance;
 mod headroom;
 
 use std::sync::Arc;
@@ -15,11 +17,13 @@ use std::time::Duration;
 
 use archive::{Archive, ReportRegister, StandbyReport};
 use parking_lot::Mutex;
+use state::ClusterRole;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 use util::env::{self, Instant};
 
 pub use self::assess::{NodeHealth, StandbyHealth};
+use self::disturbance::{DisturbanceDetector, Markers};
 use self::headroom::Footprint;
 use super::Standby;
 use crate::Node;
@@ -48,6 +52,7 @@ pub struct FailoverMonitor {
     /// What this standby node lacks. `None`: it has no replay to measure.
     shortages: Mutex<Option<Vec<String>>>,
     store_bytes: AtomicU64,
+    disturbance: Mutex<DisturbanceDetector>,
 }
 
 impl FailoverMonitor {
@@ -105,6 +110,7 @@ impl FailoverMonitor {
             problems.push(format!("cannot write to the archive, as a promotion must: {error}"));
         }
         problems.extend(progress.staleness().map(|why| format!("is stale: {why}")));
+        problems.extend(self.disturbance.lock().problem(env::now()).map(str::to_owned));
         match self.shortages.lock().clone() {
             Some(shortages) => problems.extend(shortages),
             None if progress.error.is_none() => problems.push("is loading a base".to_owned()),
@@ -134,7 +140,11 @@ impl FailoverMonitor {
         let monitor = standby.failover();
         let mut stopping = node.lifecycle().stopping();
         let work = async {
-            tokio::join!(monitor.measure(&standby, &node), monitor.exchange_reports(standby.archive(), &node))
+            tokio::join!(
+                monitor.measure(&standby, &node),
+                monitor.sample_markers(standby.archive(), &node),
+                monitor.exchange_reports(standby.archive(), &node)
+            )
         };
         tokio::select! {
             _ = work => {}
@@ -156,13 +166,28 @@ impl FailoverMonitor {
         self.store_bytes.store(0, Ordering::Relaxed);
     }
 
+    async fn sample_markers(&self, archive: &Archive, node: &Node) {
+        while node.is_standby() {
+            // The follower reports an outage.
+            if let (Ok(writer), Ok(rival)) = tokio::join!(archive.is_in_use(), archive.has_rival()) {
+                self.disturbance.lock().observe(Markers { writer, rival }, env::now());
+            }
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
     async fn exchange_reports(&self, archive: &Archive, node: &Node) {
         let mut register = ReportRegister::new(archive.clone());
         let mut polled_at: Option<Instant> = None;
         let mut has_failed = false;
         loop {
+            let has_report = self.due_report(node, register.reports()).is_some();
+            // A drill leaves the bucket alone, once it has withdrawn its report.
+            let may_poll = node.is_standby()
+                || has_report
+                || node.member().is_some_and(|member| member.role() != ClusterRole::Drill);
             let is_poll_due = polled_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
-            if is_poll_due || (!has_failed && self.due_report(node, register.reports()).is_some()) {
+            if may_poll && (is_poll_due || (has_report && !has_failed)) {
                 polled_at = Some(env::now());
                 let error = self.exchange_once(node, &mut register).await.err().map(|it| it.to_string());
                 match (&error, has_failed) {
