@@ -120,6 +120,10 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
 /// The alarms of a standby node, which is in no cluster.
 pub fn of_standby(node: &Node) -> Vec<Alarm> {
     let status = crate::routes::archive::status(node);
+    // Loading the first base is normal, also on a node that is being set up for a drill.
+    if status.lag_ms.is_none() && status.error.is_none() {
+        return Vec::new();
+    }
     let failing = status.error.or(status.stale).map(|why| {
         let help =
             "a promotion would lack recent changes: check the primary cluster, the bucket and archive.*";
