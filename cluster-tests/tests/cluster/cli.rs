@@ -257,12 +257,15 @@ fn archives(folder: &Path, operator: &mut Operator) {
     operator.run("archive status", "", "");
     operator.run("archive readiness", "--wait", "");
     operator.run("archive readiness", "", "");
+    operator.run("archive claim", "--yes", "");
     operator.run("archive reset", "--yes", "");
     operator.run("archive handover", "--yes", "");
     for (i, verb) in [(1, "archive restore"), (2, "archive promote")] {
         operator.api = standbys.api(i);
         operator.run(verb, "", "");
     }
+    operator.api = standbys.api(1);
+    operator.run("archive end-drill", "--yes", "");
     operator.api = api;
 }
 

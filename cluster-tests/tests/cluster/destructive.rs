@@ -135,6 +135,10 @@ const CASES: &[Case] = &[
         route: Some(("handOver", "POST archive/handover", "{}", ADMIN)) },
     Case { target: Node, command: Some(("archive reset", "", "No earlier moment")),
         route: Some(("resetArchive", "POST archive/reset", "{}", ADMIN)) },
+    Case { target: Node, command: Some(("archive claim", "", "no longer archived")),
+        route: Some(("claimArchive", "POST archive/claim", "{}", ADMIN)) },
+    Case { target: Node, command: Some(("archive end-drill", "", "sends alarms")),
+        route: Some(("endDrill", "POST archive/end-drill", "{}", ADMIN)) },
     Case { target: Node, command: Some(("archive promote", "", "not restored is lost")),
         route: Some(("restoreArchive", "POST archive/restore", "{}", ADMIN)) },
     // These two replace a node's data, and refuse a node that has any.

@@ -62,6 +62,20 @@ pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure>
             out::say("the whole log is archived; now run `rookery archive promote` on the standby");
             return out::show(format, &handed_over, |handed_over| describe(&handed_over.status));
         }
+        ArchiveCommand::Claim(ConfirmedArgs { api, yes }) => {
+            out::confirm(
+                "Claim the archive? Any other cluster that writes to it is no longer archived.",
+                yes,
+            )?;
+            let api = Api::new(api.api);
+            api.post::<ArchiveStatus>(&format!("{PATH}/claim"), &json!({})).await?;
+            out::say("waiting until the archive is restorable; the claim stands if this command exits");
+            wait_until(&api, WAIT_TIMEOUT, |status| !status.periods.is_empty()).await?
+        }
+        ArchiveCommand::EndDrill(ConfirmedArgs { api, yes }) => {
+            out::confirm("End the drill? This cluster then sends alarms, and uses its archive.url.", yes)?;
+            Api::new(api.api).post(&format!("{PATH}/end-drill"), &json!({})).await?
+        }
         ArchiveCommand::Reset(ConfirmedArgs { api, yes }) => {
             out::confirm("Delete the archived history? No earlier moment can be restored afterwards.", yes)?;
             let api = Api::new(api.api);
@@ -133,6 +147,9 @@ fn warn_of(warnings: &[String]) {
 fn describe(status: &ArchiveStatus) -> String {
     let periods = status.periods.iter();
     let mut rows = vec![("state", status.state.clone())];
+    if status.role.as_deref() == Some("drill") {
+        rows.push(("role", "drill".to_owned()));
+    }
     rows.extend(
         periods
             .map(|it| ("restorable", format!("{} to {}", shown_date(it.from_ms), shown_date(it.until_ms)))),

@@ -32,14 +32,17 @@ const ROTATION_TIMEOUT: Duration = Duration::from_secs(110);
 
 pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure> {
     match command {
-        ClusterCommand::Init { api, restore, wait, timeout } => {
+        ClusterCommand::Init { api, restore, drill, wait, timeout } => {
             let node = Api::new(api.api.clone());
             if wait {
                 wait_until(&node, "the node has started", timeout, |_| None).await?;
             }
             let mut status: ClusterStatus = match restore {
                 None => node.post("/api/v1/cluster/init", &json!({})).await?,
-                Some(file) => init_from_backup(api.api.into(), &file).await?,
+                Some(file) => {
+                    let role = if drill { RestoreAs::Drill } else { RestoreAs::Successor };
+                    init_from_backup(api.api.into(), &file, role).await?
+                }
             };
             out::say("formed a new cluster");
             listeners::fill_in_members(&node, format, &mut status.members).await;
@@ -130,8 +133,18 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum RestoreAs {
+    Successor,
+    Drill,
+}
+
 /// Forms a cluster from a backup.
-pub(super) async fn init_from_backup(node: Endpoint, file: &Path) -> Result<ClusterStatus, Failure> {
+pub(super) async fn init_from_backup(
+    node: Endpoint,
+    file: &Path,
+    role: RestoreAs,
+) -> Result<ClusterStatus, Failure> {
     let api = Api::new(node).with_timeout(RESTORE_TIMEOUT);
     // Refuse before a large upload, not after it.
     let status = fetch(&api).await?;
@@ -144,7 +157,18 @@ pub(super) async fn init_from_backup(node: Endpoint, file: &Path) -> Result<Clus
         );
         return Err(Failure::new(Exit::Error, what));
     }
-    api.upload("/api/v1/cluster/restore", backup::to_restore(file).await?).await
+    let path = match role {
+        RestoreAs::Successor => "/api/v1/cluster/restore",
+        RestoreAs::Drill => {
+            // An older node ignores the parameter, and would run the flows.
+            let archive: serde_json::Value = api.get("/api/v1/archive").await?;
+            if archive.get("role").is_none() {
+                return Err(Failure::new(Exit::Error, "this node is too old for --drill; upgrade it"));
+            }
+            "/api/v1/cluster/restore?drill=true"
+        }
+    };
+    api.upload(path, backup::to_restore(file).await?).await
 }
 
 /// Replaces the CA, and prints the members' progress meanwhile.

@@ -182,6 +182,8 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("archive promote", document::<api::archive::ArchiveRestored>()),
     ("archive handover", document::<api::archive::ArchiveHandedOver>()),
     ("archive reset", document::<api::archive::ArchiveStatus>()),
+    ("archive claim", document::<api::archive::ArchiveStatus>()),
+    ("archive end-drill", document::<api::archive::ArchiveStatus>()),
     ("events", document::<api::events::EventList>()),
     ("alarms", document::<api::events::EventList>()),
     ("log level", document::<InForce>()),

@@ -59,6 +59,10 @@ async fn report(flow: &Flow, plan: &Plan, cluster: &dyn Cluster) {
     let (mut ticks, mut action, mut last) = (env::ticks(INTERVAL), None, None);
     loop {
         ticks.tick().await;
+        // The report would replace that of the real site.
+        if plan.sending().is_none() && cluster.is_drill() {
+            continue;
+        }
         let Some(backlog) = cluster.backlog_if_reader(&flow.name) else {
             // The reader may need this client ID.
             (action, last) = (None, None);

@@ -83,6 +83,11 @@ pub trait Cluster: Send + Sync {
         None
     }
 
+    /// Whether the cluster is a drill, whose paused flows must not connect anywhere.
+    fn is_drill(&self) -> bool {
+        false
+    }
+
     /// How many messages the queue has lost to its limits since the last call. Each loss is counted by one node.
     fn dropped(&self, flow: &str) -> u64;
 

@@ -6,7 +6,7 @@ use backlog::MessageStore;
 use cluster::peer::{ClusterId, Member};
 use cluster::raft::{Snapshots, Stopped};
 use cluster::store::{DataDir, Identity, LogOptions, LogStore, OpenError};
-use state::NodeId;
+use state::{NodeId, Succession};
 
 use super::steady_clock::StoppedClock;
 use super::{StartError, founding};
@@ -78,6 +78,8 @@ impl Survivor {
             self.stopped.state.cluster().wall_ms(self.node()).map_or(0, |last_ms| clock.since_ms(last_ms));
         let state = &mut self.stopped.state;
         let wills = state.prepare_for_new_cluster(away_ms);
+        let ancestor = Some(self.cluster.to_string());
+        state.succeed(Succession { ancestor, is_drill: false, is_complete: false });
         let frozen = state.freeze();
         let carry_over = || {
             backlog::link_files(&self.dir.messages(), &successor.messages())?;

@@ -11,6 +11,8 @@ use cluster::peer::{ClusterId, Member};
 use cluster::raft::Snapshots;
 use cluster::store::{DataDir, SnapshotFolder};
 use futures::stream::{BoxStream, StreamExt as _};
+use serde_json::{Map, Value};
+use state::{State, Succession};
 use tokio::io::AsyncWriteExt as _;
 use util::env;
 
@@ -27,7 +29,7 @@ pub type BackupStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// What a new cluster starts with.
 pub enum RestoreSource {
-    Backup(BackupStream),
+    Backup { upload: BackupStream, is_drill: bool },
     Archive(Restore),
 }
 
@@ -53,13 +55,15 @@ pub async fn begin_with(
                 error => io::Error::new(io::ErrorKind::InvalidData, error),
             })?
         }
-        Some(RestoreSource::Backup(upload)) => {
+        Some(RestoreSource::Backup { upload, is_drill }) => {
             let file = receive(dir, upload).await?;
             env::blocking(move || {
                 let messages = MessageStore::open(&messages)?;
                 let backup = Backup::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
-                let ancestor = backup.header().cluster.parse().ok();
-                let state = backup.restore(&messages)?;
+                let ancestor: Option<ClusterId> = backup.header().cluster.parse().ok();
+                let mut state = backup.restore(&messages)?;
+                let id = ancestor.map(|id| id.to_string());
+                succeed(&mut state, Succession { ancestor: id, is_drill, is_complete: false });
                 check_budget(&messages, budget_bytes).map(|()| (state, ancestor))
             })
             .await?
@@ -72,6 +76,23 @@ pub async fn begin_with(
         Ok(ancestor)
     })
     .await
+}
+
+/// As [`State::succeed`], and pauses the flows of a drill.
+pub(crate) fn succeed(state: &mut State, succession: Succession) {
+    if succession.is_drill {
+        state.rewrite_flows(paused);
+    }
+    state.succeed(succession);
+}
+
+/// A definition that is not JSON does not run either.
+fn paused(definition: &str) -> String {
+    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(definition) else {
+        return definition.to_owned();
+    };
+    fields.insert("paused".to_owned(), true.into());
+    Value::Object(fields).to_string()
 }
 
 fn clear(dir: &DataDir) -> io::Result<()> {

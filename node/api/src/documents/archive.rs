@@ -8,6 +8,12 @@ use serde::{Deserialize, Serialize};
 pub struct ArchiveStatus {
     /// `disabled`, `starting` (nothing is restorable yet), `archiving`, `failing`, `standby` or `retired`.
     pub state: String,
+    /// `primary`, `drill` or `retired`. `null`: the node is in no cluster.
+    #[serde(default)]
+    pub role: Option<String>,
+    /// The ID by which other brokers know the cluster. Promotions, restores and recoveries keep it; a drill has its own.
+    #[serde(default)]
+    pub identity: Option<String>,
     /// What can be restored, oldest first. There is more than one period after a gap or a promotion.
     pub periods: Vec<ArchivePeriod>,
     /// What losing every node would cost. On a standby, the age of its state, which is up to a minute while the cluster is

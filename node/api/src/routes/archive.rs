@@ -32,6 +32,15 @@ pub async fn show(State(node): State<Arc<Node>>) -> Reply<ArchiveStatus> {
 }
 
 pub fn status(node: &Node) -> ArchiveStatus {
+    let member = node.member();
+    ArchiveStatus {
+        role: member.as_ref().map(|member| member.role().name().to_owned()),
+        identity: member.as_ref().map(|member| member.lasting_id()),
+        ..progress(node)
+    }
+}
+
+fn progress(node: &Node) -> ArchiveStatus {
     let only = |state: &str| ArchiveStatus { state: state.to_owned(), ..ArchiveStatus::default() };
     let member = match (node.member(), node.standby()) {
         (Some(member), _) if member.is_retired() => return only("retired"),
@@ -80,9 +89,9 @@ pub fn status(node: &Node) -> ArchiveStatus {
         bytes: report.bytes,
         verified_at_ms: Some(report.verified_ms).filter(|ms| *ms > 0),
         error,
-        stale: None,
         gap: report.gap.filter(|(found_ms, _)| now_ms < found_ms + GAP_SHOWN_MS).map(|(_, what)| what),
         resetting: report.reset_ms < reset_ms,
+        ..ArchiveStatus::default()
     }
 }
 

@@ -12,6 +12,8 @@ use axum::response::IntoResponse;
 use broker::{Broker, Inspection, UNREADABLE_REMEDY, audit, list_consumers};
 use bytes::Bytes;
 use futures::StreamExt as _;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::json;
 use server::backup::{self, Header};
 use server::{Node, RestoreSource};
@@ -25,7 +27,7 @@ use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::{COMMIT_TIMEOUT, member_of};
 use crate::reply::Octets;
-use crate::request::{Reply, run_to_completion};
+use crate::request::{Query, Reply, run_to_completion};
 use crate::{ClusterStatus, ErrorKind};
 
 /// How long the rest of a refused backup is read.
@@ -109,10 +111,18 @@ fn refusal(
     Some(ApiError::new(ErrorKind::Unavailable, format!("the backup would be incomplete: {what}; {remedy}")))
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub struct RestoreQuery {
+    /// Start a drill, with flows paused and an identity of its own. Otherwise the cluster succeeds that of the backup.
+    #[serde(default)]
+    drill: bool,
+}
+
 /// Forms a new cluster of this node alone, with the content of the backup.
 pub async fn restore(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Query(query): Query<RestoreQuery>,
     body: Body,
 ) -> Reply<ClusterStatus> {
     let body = Arc::new(tokio::sync::Mutex::new(body.into_data_stream()));
@@ -121,7 +131,8 @@ pub async fn restore(
         Some((piece.map_err(io::Error::other), body))
     });
     run_to_completion(async move {
-        let formed = form(&node, Some(RestoreSource::Backup(backup.boxed()))).await;
+        let source = RestoreSource::Backup { upload: backup.boxed(), is_drill: query.drill };
+        let formed = form(&node, Some(source)).await;
         if formed.is_err() {
             // The caller reads the answer when it has sent everything.
             let rest = async { while let Some(Ok(_)) = body.lock().await.next().await {} };

@@ -14,6 +14,7 @@ mod failover;
 pub(super) mod flows;
 mod groups;
 mod handover;
+mod identity;
 pub(super) mod jobs;
 mod keys;
 pub(super) mod live;
@@ -192,6 +193,15 @@ fn cluster() -> Vec<Route> {
         post(ADMIN, "/api/v1/archive/handover", handover::hand_over)
             .named("handOver", "Stop serving for good, and archive the rest of the log for a standby")
             .fails(&[Conflict, Unsafe, Timeout]),
+        post(ADMIN, "/api/v1/archive/claim", identity::claim)
+            .named(
+                "claimArchive",
+                "Resume archiving to an archive that is empty, or that a copy or an ancestor wrote",
+            )
+            .fails(&[Conflict, Timeout]),
+        post(ADMIN, "/api/v1/archive/end-drill", identity::end_drill)
+            .named("endDrill", "Turn a drill into an independent cluster")
+            .fails(&[Conflict, Timeout]),
         post(ADMIN, "/api/v1/archive/reset", archive::reset)
             .named("resetArchive", "Upload a new base, and delete the archived history before it")
             .fails(&[Conflict, Timeout]),

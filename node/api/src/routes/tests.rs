@@ -224,6 +224,8 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("getFailoverReadiness", "/api/v1/archive/readiness", none.clone(), 409, "archive.url"),
         ("restoreArchive", "/api/v1/archive/restore", json!({}), 409, "archive.url"),
         ("handOver", "/api/v1/archive/handover", none.clone(), 409, "archive.url"),
+        ("claimArchive", "/api/v1/archive/claim", none.clone(), 409, "archive.url"),
+        ("endDrill", "/api/v1/archive/end-drill", none.clone(), 409, "not a drill"),
         ("resetArchive", "/api/v1/archive/reset", none.clone(), 409, "archive.url"),
         // `Command::Farewell`.
         (

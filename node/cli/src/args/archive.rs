@@ -43,6 +43,10 @@ pub enum ArchiveCommand {
     },
     /// Upload a new base, and delete the history before it, with any purged messages.
     Reset(ConfirmedArgs),
+    /// Resume archiving to an archive that is empty, or that a copy or an ancestor of this cluster wrote.
+    Claim(ConfirmedArgs),
+    /// Turn a drill into an independent cluster, which sends alarms and can be archived. Its flows stay paused.
+    EndDrill(ConfirmedArgs),
 }
 
 #[derive(Debug, Args)]

@@ -22,6 +22,9 @@ pub enum ClusterCommand {
         /// Restore this backup into the new cluster; - for stdin.
         #[arg(long, value_name = "FILE|-")]
         restore: Option<PathBuf>,
+        /// Restore it as a drill: flows are paused, and bridges do not take over the original's sessions.
+        #[arg(long, requires = "restore")]
+        drill: bool,
         /// Wait until the node has started.
         #[arg(long)]
         wait: bool,

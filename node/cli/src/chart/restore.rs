@@ -23,7 +23,7 @@ pub(super) async fn run(node: NodeArgs, server_name: Option<String>, file: &Path
     let endpoint = Endpoint::from(node).with_server_name(server_name);
     match cluster::fetch(&Api::new(endpoint.clone())).await?.cluster_id {
         None => {
-            cluster::init_from_backup(endpoint, file).await?;
+            cluster::init_from_backup(endpoint, file, cluster::RestoreAs::Successor).await?;
             out::print("the backup is restored\n")
         }
         Some(id) if header.shares_lineage(&id) => out::print(&format!(

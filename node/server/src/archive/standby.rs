@@ -9,8 +9,7 @@ use archive::{Archive, Error, HandoverId, Result};
 use backlog::Compaction;
 use cluster::peer::ClusterId;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
-use state::State;
+use state::{State, Succession};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 use util::env::{self, Instant};
@@ -18,7 +17,7 @@ use util::env::{self, Instant};
 use super::follower::Follower;
 use super::poll_schedule::PollSchedule;
 use super::{FailoverMonitor, Replay, shown_date};
-use crate::restore::check_budget;
+use crate::restore::{check_budget, succeed};
 use crate::{Node, formation};
 
 /// How long a joining node waits for the follower, which may be loading a base.
@@ -257,10 +256,9 @@ impl Restore {
             if !(has_whole_log && promotes) {
                 state.skip_stream_offsets(date_ms);
             }
-            if !promotes {
-                state.rewrite_flows(paused);
-            }
             state.prepare_for_new_cluster(away_ms).into_iter().for_each(|will| messages.append(will));
+            let ancestor = cluster.map(|id| id.to_string());
+            succeed(&mut state, Succession { ancestor, is_drill: !promotes, is_complete: has_whole_log });
             if let Some(owner) = owner {
                 state.set_archive_owner(owner);
             }
@@ -314,15 +312,6 @@ fn check(replay: &mut Replay, budget_bytes: u64) -> io::Result<()> {
             "{count} replayed messages are unreadable; check this node's disk, and retry"
         ))),
     }
-}
-
-/// A definition that is not JSON does not run either.
-fn paused(definition: &str) -> String {
-    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(definition) else {
-        return definition.to_owned();
-    };
-    fields.insert("paused".to_owned(), true.into());
-    Value::Object(fields).to_string()
 }
 
 fn move_durably(from: &Path, to: &Path) -> io::Result<()> {

@@ -49,7 +49,7 @@ impl FlowRunner {
         let config = node.config();
         let (watched, broker) = (node.clone(), member.broker.clone());
         let queues = Queues::new(&broker, config.flows.buffer_bytes);
-        let cluster_id: Arc<str> = node.cluster_id().map(|id| id.to_string()).unwrap_or_default().into();
+        let cluster_id: Arc<str> = member.lasting_id().into();
         let sealer = Sealer::new(cluster_id.clone(), &member.channels.identity().keyring.seed());
         let memory = broker.node.memory.clone();
         let bounds = MemoryBounds::of_node(memory.usage().limit);

@@ -320,6 +320,10 @@ impl Cluster for Queues {
         })
     }
 
+    fn is_drill(&self) -> bool {
+        self.0.broker.state().cluster().identity().is_drill
+    }
+
     fn dropped(&self, flow: &str) -> u64 {
         if self.0.broker.state().is_placeholder() {
             return 0;

@@ -128,7 +128,7 @@ pub(super) fn values(
         ),
     ];
     // Flows of other clusters do not send back what has been here.
-    values.extend(node.cluster_id().map(|id| ("cluster".to_owned(), id.to_string())));
+    values.push(("cluster".to_owned(), member.lasting_id()));
     values.extend(made_at().map(|at| ("timestamp".to_owned(), at)));
     let numbers = [
         ("clients/connected", connected),

@@ -69,7 +69,8 @@ impl Notifier {
                 continue;
             }
             let Some(member) = node.member() else { continue };
-            if self.sync(&node, &member).await {
+            // A drill has the configuration of the real cluster, and must not page its operators.
+            if member.role() != state::ClusterRole::Drill && self.sync(&node, &member).await {
                 let live = look(&node, &member, &mut sender.tracks).await;
                 self.notify(&node, &live, &mut sender).await;
             } else {
