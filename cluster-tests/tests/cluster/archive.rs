@@ -51,24 +51,26 @@ pub fn archived(api: SocketAddr) -> u64 {
     until_ms(&status).expect("a period")
 }
 
-struct Archived {
-    cluster: Cluster,
-    api: SocketAddr,
-    config: String,
-    dir: TempDir,
+pub struct Archived {
+    pub cluster: Cluster,
+    pub api: SocketAddr,
+    pub config: String,
+    pub dir: TempDir,
 }
 
 impl Archived {
-    fn start(more: &str) -> Self {
+    pub fn start(more: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let url = format!("file://{}/archive", dir.path().display());
-        let config = short_log(&format!("[auth]\nno_match = 'allow'\n[archive]\nurl = '{url}'\n{more}\n"));
+        let config = short_log(&format!(
+            "[auth]\nno_match = 'allow'\n[flows]\nallowed_networks = ['127.0.0.1']\n[archive]\nurl = '{url}'\n{more}\n"
+        ));
         let cluster = Cluster::start_with(1, &config);
         archived(cluster.api(1));
         Self { api: cluster.api(1), cluster, config, dir }
     }
 
-    fn standby(&self) -> Cluster {
+    pub fn standby(&self) -> Cluster {
         Cluster::spawned(1, &format!("{}standby = true\n", self.config))
     }
 
@@ -80,7 +82,7 @@ impl Archived {
     }
 }
 
-fn publish(cluster: &Cluster, topic: &str, payload: &str) {
+pub fn publish(cluster: &Cluster, topic: &str, payload: &str) {
     assert_eq!(
         connect(cluster.mqtt(1), &Options::v5("publisher")).publish(topic, payload, 1).expect("a PUBACK"),
         0
@@ -88,7 +90,7 @@ fn publish(cluster: &Cluster, topic: &str, payload: &str) {
 }
 
 #[track_caller]
-fn expect_stream(cluster: &Cluster, filter: &str, payloads: &[&str]) {
+pub fn expect_stream(cluster: &Cluster, filter: &str, payloads: &[&str]) {
     let mut reader = connect(cluster.mqtt(1), &Options::v5("reader"));
     assert_eq!(reader.subscribe(&[(filter, 1)]).expect("SUBACK"), [1]);
     assert_eq!(reader.texts(payloads.len(), SOON).expect("the messages"), payloads, "{filter}");
