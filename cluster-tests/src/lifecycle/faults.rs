@@ -17,6 +17,8 @@ use crate::worker::Worker;
 
 /// How long damage to the archive may go unnoticed. After that, a healthy status is taken at its word.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A new URL is no fault of the primary, and a standby counts as stale only after 80 s.
+const STALE_TIMEOUT: Duration = Duration::from_secs(100);
 /// As with a hardware clock that is set to local time.
 const CLOCK_STEP_S: i32 = 7_200;
 /// How long the load runs under a new fault: enough for a segment, and for rows in every node's buffer.
@@ -29,8 +31,8 @@ const TOO_MANY_REQUESTS: u16 = 429;
 pub(super) struct ActiveFaults {
     /// An alarm has reported this step's damage, although it may have cleared since.
     pub is_noticed: bool,
-    /// Applies to the current primary only.
-    pub is_unmounted: bool,
+    /// The current primary writes to another directory than the standby reads.
+    pub is_diverted: bool,
     staging: Option<Staging>,
 }
 
@@ -45,9 +47,10 @@ struct Staging {
 impl World {
     pub fn inject(&mut self, fault: Fault) {
         match fault {
-            Fault::Unmounted => self.damage_archive(World::unmount),
-            Fault::Emptied => self.damage_archive(World::empty_archive),
-            Fault::Cloned => self.damage_archive(World::start_clone),
+            Fault::Unmounted => self.damage_archive(World::unmount, NOTICE_TIMEOUT),
+            Fault::Moved => self.damage_archive(World::move_archive, STALE_TIMEOUT),
+            Fault::Emptied => self.damage_archive(World::empty_archive, NOTICE_TIMEOUT),
+            Fault::Cloned => self.damage_archive(World::start_clone, NOTICE_TIMEOUT),
             Fault::ClockAhead => self.step_clock(CLOCK_STEP_S),
             Fault::ClockBehind => self.step_clock(-CLOCK_STEP_S),
             Fault::Outage => {
@@ -73,7 +76,7 @@ impl World {
         self.hook.answer(Answer::Status(204));
         self.uplink.set_cut(false);
         self.stop_clone();
-        if std::mem::take(&mut self.faults.is_unmounted) {
+        if std::mem::take(&mut self.faults.is_diverted) {
             self.primary.remount(&self.archive);
         }
         self.standby.spawn_missing();
@@ -89,10 +92,10 @@ impl World {
         self.faults.is_noticed = false;
     }
 
-    fn damage_archive(&mut self, damage: fn(&mut World)) {
+    fn damage_archive(&mut self, damage: fn(&mut World), notice_timeout: Duration) {
         self.onsets.damage_ms.get_or_insert_with(wall_ms);
         damage(self);
-        let noticed = within(NOTICE_TIMEOUT, || {
+        let noticed = within(notice_timeout, || {
             wait::pass(PROBE_INTERVAL);
             Some(self.assurance().health).filter(|health| *health != Health::Healthy)
         });
@@ -106,7 +109,13 @@ impl World {
         let mount_point = self.fresh_path("mount-point");
         fs::create_dir(&mount_point).expect("an empty directory");
         self.primary.remount(&mount_point);
-        self.faults.is_unmounted = true;
+        self.faults.is_diverted = true;
+    }
+
+    fn move_archive(&mut self) {
+        let directory = self.fresh_path("moved");
+        self.primary.move_archive(&directory);
+        self.faults.is_diverted = true;
     }
 
     fn empty_archive(&mut self) {
@@ -121,6 +130,7 @@ impl World {
         // While the primary is idle, the clone's log becomes the longer one.
         self.load.pause();
         let mut region = Region::new(1, &self.archive, Role::Primary);
+        region.set_archive_url(&self.primary.mount);
         let paths = [self.primary.cluster.node(1).data_dir(), region.cluster.node(1).data_dir()];
         self.primary.cluster.freeze(1);
         let copied = Command::new("cp").arg("-a").args(paths).status();

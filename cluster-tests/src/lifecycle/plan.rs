@@ -56,6 +56,8 @@ const ACTIONS: [(Action, &str, usize); 12] = [
 pub(super) enum Fault {
     /// The primary restarts with an empty directory in place of the archive.
     Unmounted,
+    /// The primary restarts with a new `archive.url`, which the standby does not get.
+    Moved,
     /// All objects of the archive are deleted.
     Emptied,
     /// A disk snapshot of the primary runs beside it, with the same configuration.
@@ -72,8 +74,9 @@ pub(super) enum Fault {
     StandbyDown,
 }
 
-const FAULTS: [(Fault, &str); 10] = [
+const FAULTS: [(Fault, &str); 11] = [
     (Fault::Unmounted, "unmounted"),
+    (Fault::Moved, "moved"),
     (Fault::Emptied, "emptied"),
     (Fault::Cloned, "cloned"),
     (Fault::ClockAhead, "clock-ahead"),
@@ -87,7 +90,7 @@ const FAULTS: [(Fault, &str); 10] = [
 
 /// Faults that exclude each other, and the percentage of steps that have one of them.
 const FAULT_GROUPS: [(&[Fault], usize); 5] = [
-    (&[Fault::Unmounted, Fault::Emptied, Fault::Cloned], 15),
+    (&[Fault::Unmounted, Fault::Moved, Fault::Emptied, Fault::Cloned], 15),
     (&[Fault::ClockAhead, Fault::ClockBehind], 20),
     (&[Fault::Outage], 40),
     (&[Fault::LeaderDown, Fault::FollowerDown], 35),
@@ -100,9 +103,12 @@ impl Fault {
             // One member of a larger cluster has no quorum by itself.
             Fault::Cloned => nodes == 1,
             Fault::LeaderDown | Fault::FollowerDown | Fault::SeedDown | Fault::StandbyDown => nodes == 3,
-            Fault::Unmounted | Fault::Emptied | Fault::ClockAhead | Fault::ClockBehind | Fault::Outage => {
-                true
-            }
+            Fault::Unmounted
+            | Fault::Moved
+            | Fault::Emptied
+            | Fault::ClockAhead
+            | Fault::ClockBehind
+            | Fault::Outage => true,
         }
     }
 }

@@ -185,7 +185,7 @@ impl World {
         let mut old = std::mem::replace(&mut self.primary, successor);
         old.destroy();
         self.former.push(old);
-        self.faults.is_unmounted = false;
+        self.faults.is_diverted = false;
         self.primary.wait_ready();
         self.load.direct_to(self.primary.cluster.mqtt_all());
     }

@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -58,26 +59,31 @@ pub(super) enum Role {
 pub(super) struct Region {
     pub cluster: Cluster,
     pub clock: WallClock,
+    /// A symbolic link that stands for this region's mount of the shared archive.
+    pub mount: PathBuf,
 }
 
 impl Region {
     /// Configures nodes without starting them.
     pub fn new(nodes: usize, archive: &Path, role: Role) -> Self {
+        let mut cluster = Cluster::forming(nodes, nodes);
+        let mount = cluster.path().join("mount");
+        fs::create_dir_all(archive).expect("the directory of the archive");
+        symlink(archive, &mount).expect("mounted");
         let config = format!(
             "{PATIENT}wait_for_restore = {}\n\
              [flows]\nallowed_networks = ['127.0.0.1']\n\
              [archive]\nurl = 'file://{}'\nstandby = {}\n",
             role == Role::AwaitsBackup,
-            archive.display(),
+            mount.display(),
             role == Role::Standby,
         );
         let clock = WallClock::new().expect("the clock library compiles");
-        let mut cluster = Cluster::forming(nodes, nodes);
         for i in 1..=nodes {
             cluster.node(i).configure(&config);
             clock.install(cluster.node(i));
         }
-        Region { cluster, clock }
+        Region { cluster, clock, mount }
     }
 
     pub fn spawned(nodes: usize, archive: &Path, role: Role) -> Self {
@@ -128,14 +134,32 @@ impl Region {
         });
     }
 
-    /// Restarts all nodes gracefully, with another directory as their archive.
-    pub fn remount(&mut self, archive: &Path) {
+    /// Restarts all nodes gracefully, with another directory behind their original URL.
+    pub fn remount(&mut self, directory: &Path) {
         self.cluster.stop_all();
+        fs::remove_file(&self.mount).expect("unmounted");
+        symlink(directory, &self.mount).expect("mounted");
+        let mount = self.mount.clone();
+        self.start_at(&mount);
+    }
+
+    /// Restarts all nodes gracefully, with another URL.
+    pub fn move_archive(&mut self, directory: &Path) {
+        self.cluster.stop_all();
+        self.start_at(directory);
+    }
+
+    fn start_at(&mut self, archive: &Path) {
+        self.set_archive_url(archive);
+        self.cluster.start_all();
+    }
+
+    /// Takes effect at the next start.
+    pub fn set_archive_url(&mut self, archive: &Path) {
         let url = format!("file://{}", archive.display());
         for i in 1..=self.cluster.len() {
             self.cluster.node(i).set_variable("ROOKERY__ARCHIVE__URL", &url);
         }
-        self.cluster.start_all();
     }
 
     pub fn kill(&mut self) {
