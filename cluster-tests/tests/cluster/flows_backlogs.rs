@@ -210,6 +210,12 @@ fn a_handover_carries_the_buffers_of_all_nodes_to_the_standby() {
     let secrets = Secrets::new();
     let archive = tempfile::tempdir().expect("a directory");
     let (mut old, standby, hook) = buffering_regions(&secrets, archive.path());
+    // The reader of a source holds a claim that no drain ends.
+    let center = Cluster::start(1);
+    run(
+        old.api(1),
+        &format!("bridge add s mqtt://{} --up plant/# --when-full refuse --down cmd", center.mqtt(1)),
+    );
     assert_eq!(run(old.api(1), "archive readiness --wait")["buffered_flow_messages"], 200);
     run(old.api(1), "archive handover --yes");
     (1..=3).for_each(|i| old.kill9(i));

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use broker::audit;
-use serde::Deserialize;
 use server::archive::{Archive, Error, HandoverId, check_restorable, is_handed_over};
 use server::{Member, Node};
 use state::{ArchiveCommand, Drain, NodeId};
@@ -15,7 +14,8 @@ use util::env;
 
 use super::archive::{check_current, configured, propose, status};
 use super::flows::counters::Buffered;
-use super::nodes::{propose_drain, wait_until_drained};
+use super::live::vitals::Vitals;
+use super::nodes::propose_drain;
 use crate::ErrorKind;
 use crate::archive::{ArchiveHandedOver, ArchiveHandoverRequest};
 use crate::caller::Caller;
@@ -148,7 +148,11 @@ impl Handover<'_> {
             propose_drain(self.member, id, &live.of(id), Some(drain)).await?;
         }
         for &id in &ids {
-            wait_until_drained(self.member, id, &live.of(id), DISCONNECT_TIMEOUT).await?;
+            // Connections, not claims: the reader of a flow's source keeps its claim while all nodes drain.
+            if !self.reaches(id, DISCONNECT_TIMEOUT, |vitals| vitals.clients == 0).await {
+                let what = format!("{} has not disconnected its clients; repeat the handover", live.of(id));
+                return Err(ApiError::new(ErrorKind::Timeout, what));
+            }
         }
         let buffered = self.wait_until_empty(&live).await;
         if buffered.is_empty() { Ok(()) } else { Err(refusal(&buffered)) }
@@ -205,7 +209,8 @@ impl Handover<'_> {
         let mut members = Names::of_members(self.member);
         let mut lagging = Vec::new();
         for id in members.ids() {
-            if id != self.node.id() && !self.has_applied(id, handover.index).await {
+            // Until a node has applied the retirement, earlier entries can still add to its buffers.
+            if !self.reaches(id, STALL_TIMEOUT, |vitals| vitals.applied >= handover.index).await {
                 lagging.extend(members.0.remove(&id));
             }
         }
@@ -218,24 +223,26 @@ impl Handover<'_> {
         Ok(None)
     }
 
-    /// Whether another node applies an entry in time. Until then, earlier entries can still add to its buffers.
-    async fn has_applied(&self, id: NodeId, index: u64) -> bool {
-        #[derive(Deserialize)]
-        struct Progress {
-            applied: u64,
-        }
-        let applied = async {
-            loop {
-                let Ok(answer) = self.member.channels.inquire(id, &Question::Vitals).await else {
-                    return false;
-                };
-                if serde_json::from_slice::<Progress>(&answer).is_ok_and(|it| it.applied >= index) {
-                    return true;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
+    /// Whether a node's vitals meet a condition in time. False at once if the node does not answer.
+    async fn reaches(&self, id: NodeId, timeout: Duration, holds: impl Fn(&Vitals) -> bool) -> bool {
+        let deadline = env::now() + timeout;
+        while let Some(vitals) = self.vitals(id).await {
+            if holds(&vitals) {
+                return true;
             }
-        };
-        tokio::time::timeout(STALL_TIMEOUT, applied).await.unwrap_or(false)
+            if env::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+
+    async fn vitals(&self, id: NodeId) -> Option<Vitals> {
+        if id == self.node.id() {
+            return Some(Vitals::local(self.node, self.member));
+        }
+        serde_json::from_slice(&self.member.channels.inquire(id, &Question::Vitals).await.ok()?).ok()
     }
 }
 

@@ -201,7 +201,7 @@ async fn drain_and_remove(
     Ok(())
 }
 
-pub(super) async fn wait_until_drained(
+async fn wait_until_drained(
     member: &Member,
     id: NodeId,
     name: &str,
