@@ -6,7 +6,7 @@ import { end, open } from './browser.js';
 import { overflowing, violations } from './checks.js';
 import { silent } from './mqtt.js';
 import { describe, test } from './select.js';
-import { ownCluster } from './servers.js';
+import { ownCluster, pause } from './servers.js';
 
 after(end);
 
@@ -135,7 +135,7 @@ describe('60 clients on three nodes', () => {
     // Freeze the node only once the request is made, before the cluster can declare it down.
     let users;
     await page.route('**/clients?search=*', async (route) => {
-      process.kill(nodes[2].pid, 'SIGSTOP');
+      await pause(nodes[2].pid);
       users ??= get('users');
       await route.continue();
     });

@@ -1,8 +1,9 @@
 // What the tests run against: real nodes, and the mock for what is hard to bring about. They end with the tests.
 import { spawn } from 'node:child_process';
-import { mkdtempSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { setImmediate } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 const running = new Set();
@@ -19,6 +20,22 @@ export function run(program, args, env = {}, stderr = 'inherit') {
   });
   running.add(child);
   return child;
+}
+
+function isStopped(pid, thread) {
+  try {
+    // The state follows the name, which may contain parentheses.
+    return /\) [TZ] [^)]*$/.test(readFileSync(`/proc/${pid}/task/${thread}/stat`, 'utf8'));
+  } catch {
+    // The thread has exited.
+    return true;
+  }
+}
+
+/** Sends SIGSTOP, and waits for every thread: they keep serving until the one that got the signal is scheduled. */
+export async function pause(pid) {
+  process.kill(pid, 'SIGSTOP');
+  while (!readdirSync(`/proc/${pid}/task`).every((thread) => isStopped(pid, thread))) await setImmediate();
 }
 
 function firstLine(child) {
