@@ -51,7 +51,7 @@ pub async fn run(member: Arc<Member>, archive: Archive, config: ArchiveConfig) {
 fn location_of(config: &ArchiveConfig) -> u32 {
     let url = config.url.as_ref().map(ToString::to_string).unwrap_or_default();
     let endpoint = config.endpoint.as_ref().map(ToString::to_string).unwrap_or_default();
-    crc32c::crc32c(format!("{url} {endpoint}").as_bytes())
+    crc32c::crc32c(format!("{url} {endpoint} {}", config.account).as_bytes())
 }
 
 /// Lets the leader tell a move of the whole cluster from one node with a wrong setting.
@@ -151,7 +151,7 @@ pub(super) struct Amendments {
 pub(super) struct Archiver<'a> {
     pub member: &'a Member,
     pub archive: &'a Archive,
-    config: &'a ArchiveConfig,
+    pub config: &'a ArchiveConfig,
     /// See [`ArchivePosition::location`].
     pub location: u32,
     /// Of the newest segment, while it is known to be this cluster's.

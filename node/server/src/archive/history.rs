@@ -31,9 +31,11 @@ pub(super) enum Verdict {
     Moved,
     /// The newest segments are missing.
     Truncated,
-    /// It is not the archive that the cluster has been writing.
+    /// The cluster's own bucket has no segments left.
+    Emptied,
+    /// The archive may not be the one that the cluster has been writing.
     Lost,
-    /// It has entries that this cluster never committed.
+    /// The archive has entries that this cluster never committed.
     Diverged,
 }
 
@@ -44,6 +46,8 @@ pub(super) struct Evidence<'a> {
     pub identity: &'a ClusterIdentity,
     pub location: Location,
     pub log: LogMatch,
+    /// An empty directory can be a mount point without its mount.
+    pub is_directory: bool,
 }
 
 impl Evidence<'_> {
@@ -55,6 +59,7 @@ impl Evidence<'_> {
             return Verdict::Own;
         }
         match (self.location, self.tip.number) {
+            (Location::Same, 0) if !self.is_directory => Verdict::Emptied,
             (Location::Disputed, _) | (Location::Same, 0) => Verdict::Lost,
             (Location::Moved, 0) => Verdict::Moved,
             (Location::Same | Location::Moved, _) => Verdict::Truncated,
@@ -100,14 +105,17 @@ mod tests {
             ("a copy of a running cluster", 101, KNOWN, Same, Differs, Verdict::Diverged),
             ("a copy that has purged its log", 500, KNOWN, Same, Purged, Verdict::Diverged),
             ("a copy of release 0.3", 101, 0, Same, Differs, Verdict::Diverged),
-            ("an emptied bucket", 0, 0, Same, Continues, Verdict::Lost),
+            ("an emptied bucket", 0, 0, Same, Continues, Verdict::Emptied),
+            ("a missing mount", 0, 0, Same, Continues, Verdict::Lost),
             ("one node with another URL", 0, 0, Disputed, Continues, Verdict::Lost),
             ("one node with the previous URL", 50, KNOWN, Disputed, Purged, Verdict::Lost),
             ("a new URL on all nodes", 0, 0, Moved, Continues, Verdict::Moved),
             ("deleted segments", 99, KNOWN, Same, Continues, Verdict::Truncated),
         ] {
             let tip = Tip { number, head: Head { number, writer, ..Head::default() } };
-            let evidence = Evidence { tip: &tip, expected: 100, identity: &identity, location, log };
+            let is_directory = case.contains("mount");
+            let evidence =
+                Evidence { tip: &tip, expected: 100, identity: &identity, location, log, is_directory };
             assert_eq!(evidence.verdict(), verdict, "{case}");
         }
     }

@@ -1,6 +1,7 @@
 //! Finds where the leader may append, and refuses an archive that is not its cluster's.
 
 use archive::{Error, Head, Result, Tip};
+use config::ArchiveUrl;
 use crc32c::crc32c;
 use state::{ArchiveCommand, ClusterIdentity, ClusterRole, IdentityCommand};
 use tracing::warn;
@@ -103,6 +104,7 @@ impl<'a> Ownership<'a> {
             }
             Verdict::Own | Verdict::Moved => None,
             Verdict::Truncated => Some(format!("the segments {} to {expected} are missing", tip.number + 1)),
+            Verdict::Emptied => Some("the bucket was emptied".to_owned()),
             Verdict::Lost if is_claimed => {
                 Some("the archive was lost, and an operator began a new one".to_owned())
             }
@@ -165,7 +167,8 @@ impl<'a> Ownership<'a> {
         } else {
             Location::Disputed
         };
-        Ok(Evidence { tip, expected, identity: &identity, location, log }.verdict())
+        let is_directory = matches!(self.archiver.config.url, Some(ArchiveUrl::Directory(_)));
+        Ok(Evidence { tip, expected, identity: &identity, location, log, is_directory }.verdict())
     }
 
     async fn compare_log(&self, head: &Head) -> Result<LogMatch> {
