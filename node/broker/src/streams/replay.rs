@@ -34,6 +34,8 @@ use crate::deliver::fanout::ids;
 
 /// What is read at a time for a client that gets its messages from this task.
 const PAGE: Size = Size { messages: 2048, bytes: 256 << 10 };
+/// A page of this length takes long enough to delay other tasks.
+const YIELD_MESSAGES: usize = 64;
 /// What a prefetch reads if there is no memory to read ahead.
 const PREFETCH_ROOM: Size = Size { messages: 1, ..PAGE };
 /// How long the rest of a page is kept for a client that has no room.
@@ -307,6 +309,11 @@ impl Replay {
             return Step::Blocked;
         };
         self.is_sparse = page.is_sparse(start);
+        if page.records.len() >= YIELD_MESSAGES {
+            // Raft shares this runtime, and a round trip passes through a dozen tasks. Yielding lets them all run first,
+            // instead of each queuing behind the pages of a crowd.
+            tokio::task::yield_now().await;
+        }
         self.deliver(page, options, may_hold).await
     }
 
