@@ -9,7 +9,7 @@ use auth::NoMatch;
 use axum::Router;
 use backlog::{MemoryVolume, MessageStore};
 use broker::{BacklogBudget, Broker, Front, LeaseLossRules, Permissions};
-use cluster::peer::{self, Authority, ClusterId, Keyring, Secret};
+use cluster::peer::{self, Authority, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
 use futures_util::TryStreamExt;
@@ -33,11 +33,10 @@ use super::kernel::{Firewall, Kernel, Port};
 use super::process::{Exit, Process, Resumed};
 use super::scenario::Scenario;
 use super::store::StoreView;
-use super::world::World;
+use super::world::{FIRST_CLUSTER, World};
 
 const MQTT_PORT: u16 = 1883;
 const PEER_PORT: u16 = 17883;
-const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// How often a leader checks for requested membership changes.
 const REQUEST_POLL: Duration = Duration::from_millis(100);
 
@@ -290,7 +289,7 @@ impl Machine {
         let member = Member::start(Parts {
             events: Arc::default(),
             identity: identity.clone(),
-            keyring: Keyring::in_memory(CLUSTER, self.id, authority())?,
+            keyring: Keyring::in_memory(world.cluster_id(), self.id, authority())?,
             info: self.info(),
             consensus: self.consensus.clone(),
             log: LogStore::in_memory(&self.disk, self.sync),
@@ -370,7 +369,7 @@ fn undated(routes: Routes) -> Routes {
 /// encrypted.
 fn authority() -> Authority {
     static AUTHORITY: OnceLock<Authority> = OnceLock::new();
-    let made = || Authority::new(CLUSTER, &Secret::new([8; 32])).expect("randomness");
+    let made = || Authority::new(FIRST_CLUSTER, &Secret::new([8; 32])).expect("randomness");
     AUTHORITY.get_or_init(made).clone()
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cluster::peer::ClusterId;
 use cluster::raft::Change;
 use server::archive::{Archive, MemoryStore};
 use state::{Epoch, NodeId};
@@ -12,6 +13,9 @@ use state::{Epoch, NodeId};
 use super::actors::cast::WORK_QUEUE;
 use super::history::{Event, History};
 use super::node::{FOUNDERS, Machine};
+
+/// The Raft cluster ID before any restore or recovery.
+pub const FIRST_CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// The machines and what was observed on them; clones share both.
 #[derive(Clone)]
@@ -23,6 +27,7 @@ struct Inner {
     wishes: Mutex<ChangeRequests>,
     /// The number of the machine that has founded the present cluster.
     founder: AtomicUsize,
+    refoundings: AtomicU8,
     bucket: Mutex<MemoryStore>,
 }
 
@@ -74,6 +79,7 @@ impl World {
             wishes: Mutex::default(),
             bucket: Mutex::default(),
             founder: AtomicUsize::new(1),
+            refoundings: AtomicU8::new(0),
         }))
     }
 
@@ -100,6 +106,11 @@ impl World {
         Archive::in_memory(self.0.bucket.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
+    /// The Raft cluster ID of the present cluster.
+    pub fn cluster_id(&self) -> ClusterId {
+        ClusterId(FIRST_CLUSTER.0.map(|byte| byte + self.0.refoundings.load(Ordering::Relaxed)))
+    }
+
     pub fn founder(&self) -> usize {
         self.0.founder.load(Ordering::Relaxed)
     }
@@ -107,6 +118,7 @@ impl World {
     /// Has all other members join the new cluster of `founder`.
     pub fn refound(&self, founder: usize) {
         self.0.founder.store(founder, Ordering::Relaxed);
+        self.0.refoundings.fetch_add(1, Ordering::Relaxed);
         *self.0.bucket.lock().unwrap_or_else(PoisonError::into_inner) = MemoryStore::default();
         let others = self.members().filter(|machine| machine.number != founder);
         self.wishes().open = others.map(|machine| (Change::Add(machine.as_peer()), usize::MAX)).collect();

@@ -11,7 +11,7 @@ use backlog::{MemoryVolume, MessageStore};
 use cluster::raft::{Snapshots, Stopped};
 use cluster::store::{LogStore, MemorySync};
 use server::backup::{self, Backup, Header};
-use state::{FEATURE_LEVEL, State};
+use state::{FEATURE_LEVEL, State, Succession};
 use turmoil::Sim;
 
 use super::{Action, Faults};
@@ -43,7 +43,9 @@ impl Faults {
         let (founder, stopped) =
             survivors.max_by_key(|(_, stopped)| (stopped.term, stopped.index)).expect("a member");
         crate::trace(&format!("{how:?} from entry {} of {}", stopped.index, founder.host()));
-        let (state, volume) = carry_over(founder, stopped, how).expect("the founder has every message");
+        let (mut state, volume) = carry_over(founder, stopped, how).expect("the founder has every message");
+        let ancestor = Some(world.cluster_id().to_string());
+        state.succeed(Succession { ancestor, is_drill: false, is_complete: false });
         for machine in world.members() {
             machine.wipe(if machine.number == founder.number {
                 volume.clone()

@@ -13,6 +13,7 @@ mod expired;
 mod flow_ids;
 mod group_left;
 mod group_membership;
+mod identity;
 mod jobs;
 mod key_order;
 mod leased;
@@ -102,6 +103,7 @@ impl Invariants {
             Box::new(stored::SameStores),
             Box::new(copies::Copies::default()),
             Box::new(bounds::Bounds::default()),
+            Box::new(identity::Identity),
             Box::new(tenants::Tenants),
             Box::new(available::Available::default()),
         ];
