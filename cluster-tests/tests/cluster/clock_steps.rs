@@ -8,7 +8,7 @@ use cluster_tests::mqtt::Options;
 use cluster_tests::wait::wall_ms;
 use serde_json::Value;
 
-use crate::archive::{SOON, archived, run, status_when};
+use crate::archive::{Archived, SOON, archived, expect_stream, publish, run, status_when};
 use crate::dashboard::wait_for_alarm;
 
 const STEP_MS: u64 = 7_200_000;
@@ -61,4 +61,26 @@ fn rows_and_restores_use_the_true_date_after_a_correction_and_an_alarm_names_the
     let restored = run(drill.api(1), &format!("archive restore --until {until_ms}"));
     assert_eq!(restored["until_ms"], until_ms);
     assert_eq!(http::document(drill.api(1), "/api/v1/streams/s")["messages"], 2);
+}
+
+#[test]
+fn a_standby_whose_clock_is_ahead_expires_no_message() {
+    let old = Archived::start("");
+    run(old.api, "stream add s t");
+    let mut standby = old.standby();
+    let clock = WallClock::new().expect("a clock");
+    standby.node(1).stop();
+    clock.install(standby.node(1));
+    clock.set_offset(8 * 86_400);
+    standby.node(1).spawn();
+    standby.node(1).wait_live();
+    run(standby.api(1), "archive status --wait");
+    // The standby has to see a segment arrive, and the first may overtake its first poll.
+    for payload in ["a", "b", "c"] {
+        publish(&old.cluster, "t", payload);
+        archived(old.api);
+    }
+    let promoted = run(standby.api(1), "archive promote --yes");
+    assert!(promoted["warnings"].to_string().contains("ahead of the old cluster's"), "{promoted}");
+    expect_stream(&standby, "$stream/s@earliest", &["a", "b", "c"]);
 }

@@ -8,7 +8,7 @@ use archive::{Archive, Base, ClockDoubt, Error, Head, RestorePoint, Result, Segm
 use backlog::MessageStore;
 use futures::StreamExt as _;
 use tracing::{info, warn};
-use util::env;
+use util::env::{self, Instant};
 
 use super::{Replay, base, shown_date};
 
@@ -34,6 +34,10 @@ pub(super) struct Follower {
     pub is_final: bool,
     /// Why the date that it was last asked for may be unreliable.
     pub clock_warning: Option<String>,
+    /// When a poll last found no segment.
+    missed_at: Option<Instant>,
+    /// The date of the last segment that was seen to appear, and when that was.
+    sighting: Option<(u64, Instant)>,
 }
 
 impl Follower {
@@ -49,6 +53,8 @@ impl Follower {
             until_ms: 0,
             is_final: false,
             clock_warning: None,
+            missed_at: None,
+            sighting: None,
         }
     }
 
@@ -64,9 +70,26 @@ impl Follower {
 
     /// Applies the next segment without a listing. Returns false if there is none, or if it was deleted.
     pub async fn poll(&mut self) -> Result<bool> {
-        let Some(segment) = self.archive.try_segment(self.next_segment).await? else { return Ok(false) };
+        let Some(segment) = self.archive.try_segment(self.next_segment).await? else {
+            self.missed_at = Some(env::now());
+            return Ok(false);
+        };
         let timeline = segment.head.timeline.clone();
-        self.apply(segment, &timeline, &RestorePoint::END).await
+        let before_ms = self.until_ms;
+        let missed_at = self.missed_at.take();
+        let is_applied = self.apply(segment, &timeline, &RestorePoint::END).await?;
+        // The segment is younger than that poll, so this errs toward a later date.
+        if let Some(at) = missed_at
+            && self.until_ms != before_ms
+        {
+            self.sighting = Some((self.until_ms, at));
+        }
+        Ok(is_applied)
+    }
+
+    /// What the archived cluster's clock shows now, regardless of this node's.
+    pub fn cluster_date_ms(&self) -> Option<u64> {
+        self.sighting.map(|(date_ms, at)| date_ms + at.elapsed().as_millis() as u64)
     }
 
     /// Replays up to a date, or to the end of the archive. After a gap, the replay has what precedes it.

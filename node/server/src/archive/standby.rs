@@ -25,6 +25,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// An idle cluster uploads once a minute, and counts as failing when it is 20 s behind.
 const AGE_MAX_MS: u64 = 80_000;
+const PLAUSIBLE_DOWNTIME_MS: u64 = 86_400_000;
 const UNCONFIRMED_BUFFERS: &str = "the handover has not confirmed that the buffers of flows were empty: keep the old \
                                    nodes and their data until `rookery flow ls` shows that they are";
 
@@ -243,11 +244,13 @@ impl Restore {
             }
         }
 
+        let wall_ms = env::wall_ms();
+        let (away_ms, doubt) = downtime(follower.until_ms, wall_ms, follower.cluster_date_ms());
+        warnings.extend(doubt);
         warnings.dedup();
         let restored = Restored { until_ms: follower.until_ms, is_lossless, warnings };
         info!(warnings = ?restored.warnings, "restored the archive up to {}", shown_date(restored.until_ms));
-        let away_ms = env::wall_ms().saturating_sub(restored.until_ms);
-        let date_ms = restored.until_ms + away_ms;
+        let date_ms = wall_ms.max(restored.until_ms);
         let (Replay { mut state, messages, cluster, .. }, staged) =
             (take_replay(&mut follower)?, follower.dir.clone());
         let _ = self.restored.send(restored);
@@ -289,6 +292,29 @@ impl Restore {
     }
 }
 
+/// The time since `until_ms`, and a warning if it is in doubt. Retention and expiry count it, so a clock that is ahead
+/// would delete messages.
+fn downtime(until_ms: u64, wall_ms: u64, cluster_date_ms: Option<u64>) -> (u64, Option<String>) {
+    let away_ms = wall_ms.saturating_sub(until_ms);
+    match cluster_date_ms {
+        Some(date_ms) if wall_ms > date_ms + AGE_MAX_MS => {
+            let lead_s = (wall_ms - date_ms) / 1_000;
+            let doubt =
+                format!("this node's clock is {lead_s} s ahead of the old cluster's; correct the wrong one");
+            (date_ms.saturating_sub(until_ms), Some(doubt))
+        }
+        None if away_ms > PLAUSIBLE_DOWNTIME_MS => {
+            let doubt = format!(
+                "the state is {} h old by this node's clock, and stream retention and message expiry count that time; if \
+                 the clock is wrong, correct it and restore this moment again",
+                away_ms / 3_600_000
+            );
+            (away_ms, Some(doubt))
+        }
+        _ => (away_ms, None),
+    }
+}
+
 /// `None`: the retired cluster had no flows, and thus no buffers.
 fn handover_with_flows(replay: &Replay) -> Option<HandoverId> {
     if replay.state.settings().flows(None, 1).is_empty() {
@@ -322,6 +348,21 @@ fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_is_ahead_is_no_downtime_or_else_a_warning() {
+        const WEEK_MS: u64 = 7 * PLAUSIBLE_DOWNTIME_MS;
+        for (wall_ms, cluster_date_ms, expected) in [
+            (5_000, None, (5_000, false)),
+            (5_000, Some(4_000), (5_000, false)),
+            (WEEK_MS, Some(WEEK_MS), (WEEK_MS, false)),
+            (WEEK_MS, Some(4_000), (4_000, true)),
+            (WEEK_MS, None, (WEEK_MS, true)),
+        ] {
+            let (away_ms, doubt) = downtime(0, wall_ms, cluster_date_ms);
+            assert_eq!((away_ms, doubt.is_some()), expected, "{wall_ms} {cluster_date_ms:?}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_standby_is_stale_if_its_state_is_old_or_has_stopped_advancing() {
