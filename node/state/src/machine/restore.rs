@@ -16,6 +16,9 @@ const UNBOUNDED: NodeLimits = NodeLimits {
     queue: QueueLimits::UNLIMITED,
 };
 
+/// More messages than a stream is assumed to have lost at the end of its archive.
+const UNARCHIVED_OFFSETS_MAX: u64 = 1_000_000_000;
+
 /// How a new cluster relates to the one whose state it begins with.
 #[derive(Clone, Debug)]
 pub struct Succession {
@@ -100,13 +103,16 @@ impl State {
     /// Continues every stream at the date in microseconds, beyond any offset that the original cluster or an earlier
     /// restore has issued. That stays below 2^53, where JavaScript's numbers are exact.
     pub fn skip_stream_offsets(&mut self, date_ms: u64) {
-        let (next, before) =
-            (date_ms.saturating_mul(1_000), std::mem::take(&mut self.cluster.archive.skipped_offsets));
+        let by_date = date_ms.saturating_mul(1_000);
+        let before = std::mem::take(&mut self.cluster.archive.skipped_offsets);
         let skipped = std::sync::Arc::make_mut(&mut self.cluster.archive.skipped_offsets);
         for (name, stream) in self.routing.streams.clone().iter() {
             let ranges =
                 skipped.entry(stream.feed).or_insert(before.get(&stream.feed).cloned().unwrap_or_default());
-            ranges.push(stream.offsets().end..next);
+            let end = stream.offsets().end;
+            // An earlier restore may have had a clock that was ahead.
+            let next = if by_date > end { by_date } else { end + UNARCHIVED_OFFSETS_MAX };
+            ranges.push(end..next);
             self.routing.streams.update(name, |stream| stream.skip_to(next));
         }
     }

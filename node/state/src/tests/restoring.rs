@@ -284,3 +284,16 @@ fn the_archive_position_only_advances_and_is_not_inherited() {
 
     assert_eq!(restored(&rig.state, 0).state.cluster().identity(), &ClusterIdentity::default());
 }
+
+#[test]
+fn stream_offsets_skip_ahead_even_if_the_date_has_gone_back() {
+    let mut rig = Rig::new(1);
+    rig.run(1, super::streams::declare("s", &["t"], false));
+    let mut before = 0;
+    for date_ms in [2 * DAY_MS, DAY_MS, DAY_MS, 3 * DAY_MS] {
+        rig.state.skip_stream_offsets(date_ms);
+        let end = rig.state.streams().get("s").expect("the stream").offsets().end;
+        assert!(end >= before + 1_000_000, "{end} after {before}");
+        before = end;
+    }
+}
