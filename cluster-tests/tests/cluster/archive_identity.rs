@@ -115,3 +115,20 @@ fn an_emptied_archive_fails_until_it_is_claimed_and_a_new_url_does_not() {
     archived(old.api);
     assert!(run(old.api, "archive status")["gap"].is_null());
 }
+
+#[test]
+fn a_restored_cluster_beside_its_ancestor_is_reported_by_both_until_it_claims_the_archive() {
+    let old = Archived::start("");
+    let file = old.dir.path().join("backup");
+    run(old.api, &format!("backup {}", file.display()));
+    let mut restored = Cluster::forming(1, 1);
+    restored.node(1).configure(&format!("wait_for_restore = true\n{}", old.config));
+    restored.node(1).spawn();
+    let api = restored.api(1);
+    run(api, &format!("cluster init --wait --restore {}", file.display()));
+    expect_error(api, "with this one's identity");
+    expect_error(old.api, "a second cluster");
+    run(api, "archive claim --yes");
+    status_when(old.api, |status| status["state"] == "retired");
+    archived(api);
+}

@@ -64,7 +64,8 @@ pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure>
         }
         ArchiveCommand::Claim(ConfirmedArgs { api, yes }) => {
             out::confirm(
-                "Claim the archive? Any other cluster that writes to it is no longer archived.",
+                "Claim the archive? A clone that writes to it is no longer archived, and any other cluster, such as \
+                 a promoted standby, stops for good.",
                 yes,
             )?;
             let api = Api::new(api.api);

@@ -22,9 +22,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A rival that has not reported itself for this long is gone.
 const RIVAL_TIMEOUT: Duration = Duration::from_secs(15);
-const RIVAL: &str = "a second cluster, which runs on a copy of this one's disks, is trying to write to the archive. Only this \
-                     cluster is archived: give the copy its own archive.url, or run `rookery archive claim` on the other \
-                     cluster if that is the original";
+const RIVAL: &str = "a second cluster, which was cloned, restored or recovered from this one's data, is trying to write to the \
+                     archive. Only this cluster is archived: stop the other one or give it its own archive.url, or run \
+                     `rookery archive claim` there if it is the original";
 /// Bounds the backoff of bases and verifications, which are costly to repeat.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A report is repeated this often, so that its absence shows.

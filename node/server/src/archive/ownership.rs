@@ -13,8 +13,11 @@ use super::history::{Evidence, Location, LogMatch, Verdict};
 
 const DRILL: &str = "this cluster is a drill of another cluster, so it is not archived; to keep it, run `rookery archive \
                      end-drill` and set a new archive.url";
-const FOREIGN: &str = "the archive belongs to another cluster, so this one is not archived; set a new archive.url, or run \
-                       `rookery archive claim` if this cluster was restored or recovered from that one";
+const FOREIGN: &str =
+    "the archive belongs to another cluster, so this one is not archived; set a new archive.url";
+const RELATED: &str = "the archive belongs to another cluster with this one's identity, so this one is not archived. If a \
+                       standby has been promoted, stop this cluster. If this cluster replaces that one after a restore or \
+                       a recovery, run `rookery archive claim`, which retires it. Otherwise set a new archive.url";
 const DIVERGED: &str = "the archive has a history that this cluster lacks, so this one is not archived: one of them runs on a \
                         copy of the other's disks, or the disks were rolled back. Give the copy its own archive.url, and \
                         run `rookery archive claim` on the original if it still shows this error";
@@ -148,10 +151,15 @@ impl<'a> Ownership<'a> {
         }
         let id = member.lasting_id();
         let is_related = tip.head.lasting_id == id || tip.head.owner == id;
-        if !(is_related && self.identity().is_claim_pending) {
+        if !is_related {
             return Err(self.refuse(FOREIGN));
         }
+        if !self.identity().is_claim_pending {
+            return Err(self.yield_to_rival(RELATED).await);
+        }
         archive.take_over(&owner).await?;
+        // This cluster has reported itself, and is about to read that as the writer.
+        let _ = archive.clear_rival().await;
         let tip = archive.tip().await?;
         if tip.head.owner == owner { Ok(tip) } else { Err(self.refuse(FOREIGN)) }
     }
@@ -198,11 +206,16 @@ impl<'a> Ownership<'a> {
             let cause = "a copy of this cluster has written to the archive; its segments are ignored";
             return Ok(Opening::NewChain(head, Some(cause.to_owned())));
         }
-        let refusal = self.refuse(DIVERGED);
-        if let Err(error) = archive.report_rival().await {
+        Err(self.yield_to_rival(DIVERGED).await)
+    }
+
+    /// As [`Self::refuse`], and tells the writer and the standbys that two clusters share one identity.
+    async fn yield_to_rival(&self, why: &str) -> Error {
+        let refusal = self.refuse(why);
+        if let Err(error) = self.archiver.archive.report_rival().await {
             warn!(%error, "cannot tell the archive's writer about this cluster");
         }
-        Err(refusal)
+        refusal
     }
 
     /// Stops bases and retention, and withdraws the restorable periods.
