@@ -12,7 +12,8 @@ use crate::out;
 
 const PATH: &str = "/api/v1/archive/readiness";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A standby remembers a second writer for a minute.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Waits up to `timeout` until there is no problem.
 pub async fn run(api: &Api, timeout: Duration, format: Format) -> Result<(), Failure> {

@@ -58,7 +58,7 @@ impl StandbyHealth {
         Self { nodes: seeds.iter().zip(&latest).map(judge).collect() }
     }
 
-    /// The best of the standbys that report to an archive. One that was promoted, or used for a drill, is no standby any
+    /// The largest running standby of those that report to an archive. One that was promoted, or used for a drill, is no standby any
     /// more, although its nodes that were down have not said so.
     pub(super) fn best(reports: &[StandbyReport], now_ms: u64) -> Option<Self> {
         let is_superseded = |report: &StandbyReport| {
@@ -70,7 +70,9 @@ impl StandbyHealth {
         let standbys: BTreeSet<&Vec<String>> = current.map(|report| &report.seeds).collect();
         standbys.into_iter().map(|seeds| Self::new(seeds, reports, now_ms)).max_by_key(|standby| {
             let reported_ms = standby.nodes.iter().filter_map(|node| node.reported_ms).max();
-            (standby.has_quorum(), standby.nodes.len(), reported_ms)
+            let is_running = reported_ms.is_some_and(|ms| now_ms.abs_diff(ms) <= SILENCE_MAX_MS);
+            // Size before health, so that a drill's scratch node does not stand in for a broken standby.
+            (is_running, standby.nodes.len(), standby.has_quorum(), reported_ms)
         })
     }
 
@@ -159,13 +161,19 @@ mod tests {
     }
 
     #[test]
-    fn an_abandoned_drill_does_not_hide_a_healthy_standby() {
+    fn the_node_of_a_drill_hides_neither_a_healthy_nor_a_broken_standby() {
         let drill = StandbyReport {
             address: "d".to_owned(),
             seeds: vec!["d".to_owned()],
             reported_ms: NOW_MS - 3_600_000,
             ..StandbyReport::default()
         };
-        assert_eq!(after(|reports| reports.push(drill)), Some(("abc".to_owned(), true)));
+        assert_eq!(after(|reports| reports.push(drill.clone())), Some(("abc".to_owned(), true)));
+
+        let beside_a_minority = after(|reports| {
+            reports.truncate(1);
+            reports.push(StandbyReport { reported_ms: NOW_MS, ..drill });
+        });
+        assert_eq!(beside_a_minority, Some(("a".to_owned(), false)));
     }
 }

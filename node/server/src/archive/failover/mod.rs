@@ -73,7 +73,7 @@ impl FailoverMonitor {
         self.store_bytes.load(Ordering::Relaxed)
     }
 
-    /// The standby that this node belongs to or, on a member, the best one that follows its archive.
+    /// The standby that this node belongs to or, on a member, the largest one that follows its archive.
     pub fn standby_health(&self, node: &Node) -> Option<StandbyHealth> {
         let mut reports = self.exchange.borrow().reports.clone();
         if !node.is_standby() {
