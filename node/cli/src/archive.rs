@@ -50,11 +50,13 @@ pub async fn run(command: ArchiveCommand, format: Format) -> Result<(), Failure>
             wait_until(&Api::new(api.api), WAIT_TIMEOUT, is_current).await?
         }
         ArchiveCommand::Handover { confirmed: ConfirmedArgs { api, yes }, force } => {
+            let api = Api::new(api.api);
+            readiness::warn_unless_ready(&api).await;
             out::confirm(
                 "Hand over? This cluster disconnects all clients, and stops serving for good.",
                 yes,
             )?;
-            let handed_over: ArchiveHandedOver = Api::new(api.api)
+            let handed_over: ArchiveHandedOver = api
                 .with_timeout(TRANSFER_TIMEOUT)
                 .post(&format!("{PATH}/handover"), &ArchiveHandoverRequest { force })
                 .await?;

@@ -168,7 +168,16 @@ pub(super) async fn init_from_backup(
             "/api/v1/cluster/restore?drill=true"
         }
     };
-    api.upload(path, backup::to_restore(file).await?).await
+    let status = api.upload(path, backup::to_restore(file).await?).await?;
+    if matches!(role, RestoreAs::Successor)
+        && let Ok(archive) = api.get::<serde_json::Value>("/api/v1/archive").await
+        && archive["role"] == "drill"
+    {
+        out::say(
+            "warning: the backup is from a drill, so this cluster is one until `rookery archive end-drill`",
+        );
+    }
+    Ok(status)
 }
 
 /// Replaces the CA, and prints the members' progress meanwhile.

@@ -31,6 +31,13 @@ pub async fn run(api: &Api, timeout: Duration, format: Format) -> Result<(), Fai
     if readiness.ready { Ok(()) } else { Err(Failure::new(Exit::Unhealthy, "not ready to fail over")) }
 }
 
+/// Warns unless a standby could take over. It may also be started after the handover, so this refuses nothing.
+pub async fn warn_unless_ready(api: &Api) {
+    if let Ok(FailoverReadiness { ready: false, problems, .. }) = api.get(PATH).await {
+        out::say(&format!("warning: no standby can take over yet: {}", out::escaped(&problems.join("; "))));
+    }
+}
+
 fn describe(readiness: &FailoverReadiness) -> String {
     let mut rows = vec![("failover", readiness.state.replace('_', " "))];
     rows.extend(readiness.lag_ms.map(|ms| ("lag", format!("{:.1} s", ms as f64 / 1e3))));
