@@ -74,9 +74,13 @@ fn a_copied_tenant_keeps_its_grace_periods_and_newer_retained_messages() {
     run(api, &format!("backup {file}"));
     run(api, "tenants rm acme --force");
     retain("a", "newer");
+    run(api, "stream add states $tenant/+/# --max-per-topic 1");
+    run(api, "queue add changes $tenant/+/#");
 
     let copied = run(api, &format!("backup copy {file} --tenant acme"));
     assert_eq!([&copied["users"], &copied["retained_messages"], &copied["skipped_superseded"]], [2, 1, 1]);
+    assert_eq!(http::document(api, "/api/v1/streams/states")["messages"], 0);
+    assert_eq!(http::document(api, "/api/v1/queues/changes")["jobs"], 0);
     for (user, password) in [("ann", "old"), ("ann", "new"), ("bob", "old")] {
         let mut client = connect(cluster.mqtt(1), &Options::v5("c").user(user, password));
         assert_eq!(client.subscribe(&[("+", 1)]).expect("SUBACK"), [1]);

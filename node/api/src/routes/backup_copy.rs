@@ -128,7 +128,7 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
             if broker.state().retained().get(publish.message.topic()).is_some() {
                 return Ok(());
             }
-            let published = broker.publisher.publish_as_operator(adopt(publish.message)?);
+            let published = broker.publisher.publish_restored(adopt(publish.message)?);
             let reason =
                 wait_committed(async { published.await.map_err(broker::ChangeFailed::from) }).await?.reason;
             if reason.is_error() {

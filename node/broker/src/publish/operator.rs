@@ -8,7 +8,7 @@ use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, tenant, topic};
 use state::{
     ApiCredential, CONSUMER_PREFIX, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, RunPosition,
-    Unchanged,
+    Sink, Unchanged,
 };
 use tokio::sync::oneshot;
 
@@ -52,6 +52,12 @@ impl Published {
             ..Self::refused(reason_code(refusal.cause))
         }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Novelty {
+    New,
+    Restored,
 }
 
 /// The result of a publish whose predecessor in its run was refused.
@@ -98,6 +104,27 @@ impl Publisher {
         message: Arc<Message>,
         position: Option<RunPosition>,
     ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
+        self.publish_with(message, position, Novelty::New)
+    }
+
+    /// As [`Self::publish_as_operator`], for a retained message from a backup. Streams and work queues have recorded it
+    /// before, and it would supersede their newer messages.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: the message may still be published.
+    pub fn publish_restored(
+        self: &Arc<Self>,
+        message: Arc<Message>,
+    ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
+        self.publish_with(message, None, Novelty::Restored)
+    }
+
+    fn publish_with(
+        self: &Arc<Self>,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+        novelty: Novelty,
+    ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
         let (sender, outcome) = oneshot::channel();
         let answered = position.clone();
         let answer = move |answer: Result<Published, Abandoned>| {
@@ -128,7 +155,7 @@ impl Publisher {
                 answer(Ok(Published::refused(reason_code(RefusalCause::LogFull))));
             } else {
                 self.node.log.pacer.pace(Ticket::ordered(owner, cost), move |permit| {
-                    this.propose_as_operator(message, position, credential, permit, answer)
+                    this.propose_as_operator(message, position, novelty, credential, permit, answer)
                 });
             }
         }
@@ -139,6 +166,7 @@ impl Publisher {
         self: Arc<Self>,
         message: Arc<Message>,
         position: Option<RunPosition>,
+        novelty: Novelty,
         credential: Option<ApiCredential>,
         permit: Permit,
         answer: impl FnOnce(Result<Published, Abandoned>) + Send + 'static,
@@ -162,7 +190,10 @@ impl Publisher {
         }
         let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
             // It is shared, not copied.
-            let skipped = self.rejecting_flows(&message.borrow());
+            let mut skipped = self.rejecting_flows(&message.borrow());
+            if novelty == Novelty::Restored && self.node.state().cluster().can_skip_sinks() {
+                skipped.push(Sink::ALL_DECLARED.into());
+            }
             let publish = Publish { or_refuse, skipped, run, ..Publish::new(Arc::clone(&message)) };
             (message, Command::Publish(publish))
         });

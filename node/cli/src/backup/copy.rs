@@ -254,7 +254,7 @@ impl Copy {
         (closed.quotas.connections, closed.quotas.publish_rate) = (Some(0), None);
         self.change([Change::SetTenant { tenant: tenant.clone(), config: closed }]).await?;
 
-        // Before its streams and queues exist, which would record them again.
+        // Before its streams and queues exist, which would record them again during an upgrade.
         self.retained(tenant).await?;
 
         let is_own = |name: &Arc<str>| tenant.local_name(name).is_some() && flow_of_queue(name).is_none();

@@ -337,6 +337,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A publish can bypass [all streams and work queues](crate::Sink::ALL_DECLARED).
+    pub fn can_skip_sinks(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
     pub fn can_move_flows(&self) -> bool {
         self.feature_level >= V0_4

@@ -33,6 +33,10 @@ impl Sink {
         }
     }
 
+    /// As the last of [`Publish::skipped`](crate::Publish::skipped): every stream, and every work queue but those of flows.
+    /// Only once [`Cluster::can_skip_sinks`](crate::Cluster::can_skip_sinks).
+    pub const ALL_DECLARED: &str = "*";
+
     /// The name of the queue, if it is a flow's.
     pub(crate) fn flow_queue(&self) -> Option<&Arc<str>> {
         match self {
@@ -43,10 +47,13 @@ impl Sink {
 
     /// A flow takes neither its own messages nor those that its condition rejects.
     pub(crate) fn takes(&self, publisher: &str, skipped: &[Arc<str>]) -> bool {
-        self.flow_queue().is_none_or(|name| {
-            flow_of_queue(name).as_deref() != publisher.strip_prefix(CONSUMER_PREFIX)
-                && !skipped.contains(name)
-        })
+        match self.flow_queue() {
+            Some(name) => {
+                flow_of_queue(name).as_deref() != publisher.strip_prefix(CONSUMER_PREFIX)
+                    && !skipped.contains(name)
+            }
+            None => skipped.last().is_none_or(|name| &**name != Self::ALL_DECLARED),
+        }
     }
 }
 
