@@ -6,7 +6,10 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::http;
 use cluster_tests::login::{BAD_PASSWORD, NOT_AUTHORIZED, assert_refused, connect, token};
 use cluster_tests::mqtt::{Client, Options, Prop, Props, Version, prop};
+use cluster_tests::wait::eventually;
 use serde_json::{Value, json};
+
+use crate::archive::run;
 
 const SOON: Duration = Duration::from_secs(20);
 const SECRET: &str = "a secret of more than thirty-two bytes, for tests";
@@ -233,5 +236,19 @@ impl Operator {
     fn publish_with_id(&self, topic: &str, payload: &str) {
         let id = Props::default().with(prop::USER_PROPERTY, Prop::Pair("msg-id".into(), "1".into()));
         self.client(1, &Options::v5("publisher")).publish_with(topic, payload, 1, false, id).expect("PUBACK");
+    }
+}
+
+#[test]
+fn a_later_tenants_bridge_does_not_resume_the_session_at_the_center() {
+    let center = Cluster::start(1);
+    let site = Cluster::start_with(1, "[flows]\nallowed_networks = ['127.0.0.1']\n");
+    for sessions in 1..=2 {
+        run(site.api(1), "tenants add acme");
+        run(site.api(1), &format!("bridge add b mqtt://{} --down cmd/# --tenant acme", center.mqtt(1)));
+        eventually("a session of its own", SOON, || {
+            (run(center.api(1), "subs ls").to_string().matches("cmd/#").count() == sessions).then_some(())
+        });
+        run(site.api(1), "tenants rm acme --force");
     }
 }

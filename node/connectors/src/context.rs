@@ -33,6 +33,8 @@ pub struct Context {
     /// The definition predates default client ids that include the cluster. Its MQTT source keeps the old id, under which
     /// the remote broker holds its session.
     pub legacy_client_ids: bool,
+    /// Tells the flow's tenant from removed ones of the same name, whose remote sessions it must not resume. 0: none.
+    pub tenant_generation: u64,
 }
 
 /// The secrets of a node: the variable `ROOKERY_SECRET_NAME`, or the file `NAME` in a folder.

@@ -335,7 +335,11 @@ impl Flows {
         let flows = self.clone();
         let plans: Vec<_> = env::blocking(move || {
             let plan = |name: &str, stored: StoredFlow| {
-                (stored.identity, Arc::new(Plan::read(name, &stored.text, &flows.around)))
+                // A flow of an older release keeps its client ID.
+                let tenant = mqtt::tenant::split_name(name).filter(|_| stored.identity.id != 0);
+                let generation =
+                    tenant.map_or(0, |(tenant, _)| flows.services.publish.tenant_retired_ms(tenant));
+                (stored.identity, Arc::new(Plan::read(name, &stored.text, generation, &flows.around)))
             };
             let changes = changes.into_iter();
             changes.map(|(name, stored)| (stored.map(|stored| plan(&name, stored)), name)).collect()

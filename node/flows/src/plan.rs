@@ -69,8 +69,8 @@ struct Core {
 }
 
 impl Plan {
-    /// Reads a definition as the cluster stores it.
-    pub fn read(name: &str, text: &str, around: &Surroundings) -> Self {
+    /// Reads a definition as the cluster stores it. See [`Context::tenant_generation`].
+    pub fn read(name: &str, text: &str, tenant_generation: u64, around: &Surroundings) -> Self {
         let flow = name.into();
         let Surroundings { schemas, births, node, cluster, sealer, secrets, reach, files } = around;
         let (sealer, secrets, reach) = (sealer.clone(), secrets.clone(), reach.clone());
@@ -84,6 +84,7 @@ impl Plan {
             reach,
             files,
             legacy_client_ids: false,
+            tenant_generation,
         });
         let read = serde_json::from_str(text).map_err(|error| error.to_string());
         let checked = read.and_then(|definition: Definition| {

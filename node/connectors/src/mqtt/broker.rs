@@ -134,8 +134,12 @@ impl Broker {
 
     /// The client of a source, which is the same on all nodes.
     pub fn subscriber(&self, flow: &str, context: &Context) -> Identity {
-        let cluster = if context.legacy_client_ids { "" } else { &*context.cluster };
-        let client_id = self.client_id.clone().unwrap_or_else(|| default_client_id(flow, cluster));
+        let scope = match context.tenant_generation {
+            0 if context.legacy_client_ids => String::new(),
+            0 => context.cluster.to_string(),
+            generation => format!("{}/{generation}", context.cluster),
+        };
+        let client_id = self.client_id.clone().unwrap_or_else(|| default_client_id(flow, &scope));
         Identity { client_id, is_persistent: true }
     }
 

@@ -18,7 +18,7 @@ impl Flows {
     /// Connects to the target and the source of a stored definition, and returns a warning for each that fails.
     pub async fn check_connections(self: &Arc<Self>, name: &str, text: &str) -> Vec<String> {
         let (flows, name, text) = (self.clone(), name.to_owned(), text.to_owned());
-        let plan = env::blocking(move || Plan::read(&name, &text, &flows.around)).await;
+        let plan = env::blocking(move || Plan::read(&name, &text, 0, &flows.around)).await;
         connection_warnings(&plan).await
     }
 

@@ -14,7 +14,7 @@ use crate::testing::{LIMITS, keeper, queue};
 
 fn taker(name: &str, from: &str) -> Option<Arc<Taker>> {
     let text = serde_json::json!({ "sql": format!("SELECT topic FROM {from}"), "to": "topic:x" });
-    let plan = Arc::new(Plan::read(name, &text.to_string(), &Surroundings::default()));
+    let plan = Arc::new(Plan::read(name, &text.to_string(), 0, &Surroundings::default()));
     assert_eq!(plan.trouble(), None);
     let (queue, counters) = queue("/nonexistent".as_ref(), &keeper(1, LIMITS));
     Taker::new(&Flow::new(name.into(), crate::FlowIdentity::default(), counters, queue), &plan)
