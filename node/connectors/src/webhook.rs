@@ -245,7 +245,12 @@ impl Lane {
                     None if REJECTIONS.contains(&answer.status) => progress.refused(count, answer.told),
                     None => {
                         // Not an outage: the backend of only some keys may be unavailable.
-                        let is_temporary = answer.status == StatusCode::SERVICE_UNAVAILABLE;
+                        let is_temporary = matches!(
+                            answer.status,
+                            StatusCode::BAD_GATEWAY
+                                | StatusCode::SERVICE_UNAVAILABLE
+                                | StatusCode::GATEWAY_TIMEOUT
+                        );
                         return Report {
                             is_temporary,
                             ..progress.failed(count, &self.client.about(answer.told))

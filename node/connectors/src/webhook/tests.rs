@@ -147,7 +147,7 @@ async fn every_status() {
     }
     for case in [301, 401, 403, 404, 405, 408, 409, 410, 415, 425, 499, 500, 502, 503, 504] {
         let report = send(&case.to_string()).await;
-        assert_eq!(report.is_temporary, case == 503, "{case}");
+        assert_eq!(report.is_temporary, (502..=504).contains(&case), "{case}");
         let why = failure(report);
         assert!(why.starts_with(&format!("{}: status {case}", url(&server, ""))), "{why}");
     }
