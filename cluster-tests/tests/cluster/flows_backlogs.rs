@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_tests::backlog::{connect, resume};
 use cluster_tests::cluster::{Cluster, cli};
 use cluster_tests::fresh;
-use cluster_tests::mqtt::{Client, Options, Props, Publish};
+use cluster_tests::mqtt::{AckKind, Client, Options, Props, Publish};
 use cluster_tests::servers::{Answer, Hook, Postgres, Redis};
 use cluster_tests::wait::{eventually, pass, wall_ms};
 use serde_json::Value;
@@ -190,6 +191,36 @@ fn a_node_that_leaves_hands_its_backlog_over() {
     let rows = drain(api, "f", &hook);
     assert_eq!(numbers(&rows), Vec::from_iter(0..2_000));
     assert!(rows.iter().all(|row| row["peerhost"] == "127.0.0.1"), "{:?}", rows[0]);
+}
+
+#[test]
+fn a_publish_that_commits_during_a_planned_stop_reaches_a_node_flow() {
+    let secrets = Secrets::new();
+    let mut cluster = Cluster::start_with(3, &secrets.config());
+    let (leader, stopping) = (cluster.leader(), cluster.follower(&[]));
+    let hook = flow_to_dead_hook(cluster.api(leader), "f", r#"SELECT payload.n AS n FROM "t""#, "node");
+    let meter = Options::v5("meter").persistent();
+    let mut client = connect(cluster.mqtt(stopping), &meter);
+    let payload = br#"{"n": 0}"#.to_vec();
+    let message = Publish { topic: "t".into(), payload, qos: 2, id: 1, ..Publish::default() };
+
+    cluster.freeze(leader);
+    client.send_publish(&message).expect("sent");
+    // These pauses only shape the race: the commit comes after the node could have stopped its flows.
+    pass(Duration::from_millis(100));
+    cluster.node(stopping).signal("TERM");
+    // The node would otherwise wait for the client to close its socket.
+    drop(client);
+    pass(Duration::from_millis(400));
+    cluster.thaw(leader);
+    cluster.node(stopping).wait_exit();
+
+    let mut client = resume(cluster.mqtt(leader), &meter);
+    client.send_publish(&Publish { dup: true, ..message }).expect("sent");
+    assert!(client.await_ack(AckKind::PubRec, 1).expect("PUBREC") < 0x80);
+    cluster.restart(stopping);
+    wait_for_backlog(cluster.api(leader), "f", 1);
+    assert_eq!(numbers(&drain(cluster.api(leader), "f", &hook)), [0]);
 }
 
 /// Three nodes with an archive, a standby, and a `node` flow to a dead service, for which n2 and n3 buffer 100 messages each.

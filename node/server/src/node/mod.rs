@@ -53,6 +53,8 @@ use config::Config;
 
 /// How often to check whether all clients have gone.
 const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a planned stop waits for the last publishes of its clients to be applied.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a planned stop waits until its farewell is committed.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long Raft may take to hand over leadership and stop.
@@ -382,6 +384,15 @@ impl Node {
         let _ =
             tokio::task::block_in_place(|| self.mqtt.server().map(|server| server.drain(disconnect_timeout)));
         self.mqtt.listening.send_replace(false);
+        // A publish in flight reaches `node` flows only when this node applies it. Its retransmission to another node can
+        // be acknowledged as a duplicate, without reaching them there.
+        if let Some(member) = self.member()
+            && member.broker.node.may_acknowledge()
+            && !self.flows.statuses().is_empty()
+        {
+            member.broker.finish_paced().await;
+            let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, member.broker.node.log.barrier()).await;
+        }
         self.flows.stop().await;
         if let Some(member) = self.member() {
             member.broker.finish_paced().await;
