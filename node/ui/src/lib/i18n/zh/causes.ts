@@ -71,6 +71,8 @@ export const causes = {
   'the user belongs to another tenant than the listener': '用户与监听器不属于同一租户',
   'username is too long': '用户名过长',
   'token has expired': '令牌已过期',
+  'token was issued before an earlier tenant of this name was removed; get a new token':
+    '令牌签发于同名旧租户被删除之前；请获取新令牌',
   'token is not valid yet': '令牌尚未生效',
   'token has no expiry': '令牌缺少过期时间',
   'token has a non-numeric time claim': '令牌的时间声明不是数字',
