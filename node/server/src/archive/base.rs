@@ -17,11 +17,14 @@ use crate::backup::{self, Header};
 const BLOATED: &str =
     "too much changed during the upload of a base for the leader's memory; add memory or bandwidth";
 const PART_MIN_BYTES: u64 = 1 << 20;
+/// No process runs in less memory.
+const REAL_LIMIT_MIN_BYTES: u64 = 16 << 20;
 
 /// Four parts are in memory at once, beside the old versions that the frozen state keeps. A full node has little room.
 fn part_bytes(memory_limit: u64) -> usize {
     match memory_limit {
-        0 => OBJECT_BYTES,
+        // No limit, or that of a simulated node, which encodes inline and cannot wait between two parts.
+        0..REAL_LIMIT_MIN_BYTES => OBJECT_BYTES,
         limit => (limit / 256).clamp(PART_MIN_BYTES, OBJECT_BYTES as u64) as usize,
     }
 }
