@@ -1,6 +1,6 @@
 //! **The memory account and the disk budget hold, and what is released is accounted as free.**
 //!
-//! Buffers and state stay within their part of the memory limit at all times. A store may exceed its budget during a
+//! Buffers and state stay within their part of the memory limit, but for reservations in flight. A store may exceed its budget during a
 //! fault, since a cut needs a quorum, and for a few seconds after it. Once the greedy clients have discarded their
 //! sessions, little is left in the account: a reservation that is never released would stay. That the bystanders lose
 //! nothing meanwhile is `delivered`, `streamed` and `jobs`.
@@ -24,6 +24,9 @@ const CUT_MS: u64 = 5_000;
 const DISK_LOOK_MS: u64 = 250;
 /// Requests that were admitted concurrently may exceed a bound by this fraction of it.
 const OVERSHOOT_DIVISOR: u64 = 4;
+/// A clean subscription counts twice, as a reservation and in the index, until every node has its route. So the account may
+/// be half over a bound for this long, or while a fault delays a node, in milliseconds.
+const SETTLE_MS: u64 = 500;
 /// The bystanders hold less than this fraction of a budget.
 const BYSTANDERS_DIVISOR: u64 = 8;
 const CLASSES: [Class; 2] = [Class::Buffer, Class::State];
@@ -32,6 +35,8 @@ pub struct WithinBudgets {
     budgets: Budgets,
     /// By node: since when its store has been over the budget without a fault.
     over_since_ms: BTreeMap<usize, u64>,
+    /// The same for its memory.
+    memory_over_since_ms: BTreeMap<usize, u64>,
     has_faults: bool,
 }
 
@@ -46,7 +51,26 @@ pub fn stores_fit(world: &World, budgets: Budgets) -> bool {
 
 impl WithinBudgets {
     pub fn new(budgets: Budgets) -> Self {
-        Self { budgets, over_since_ms: BTreeMap::new(), has_faults: false }
+        Self {
+            budgets,
+            over_since_ms: BTreeMap::new(),
+            memory_over_since_ms: BTreeMap::new(),
+            has_faults: false,
+        }
+    }
+
+    fn account(&mut self, machine: &Machine) -> Option<String> {
+        let excess = memory(machine, "exceeds the bound of", exceeds);
+        if self.has_faults || excess.is_none() {
+            self.memory_over_since_ms.remove(&machine.number);
+        } else if now_ms()
+            > *self.memory_over_since_ms.entry(machine.number).or_insert_with(now_ms) + SETTLE_MS
+        {
+            return excess;
+        }
+        excess.and_then(|_| {
+            memory(machine, "is far over the bound of", |bytes, bound| bytes > bound + bound / 2)
+        })
     }
 
     fn disk(&mut self, machine: &Machine) -> Option<String> {
@@ -83,9 +107,7 @@ impl Invariant for WithinBudgets {
     }
 
     fn look(&mut self, world: &World) -> Option<String> {
-        world.members().find_map(|machine| {
-            memory(machine, "exceeds the bound of", exceeds).or_else(|| self.disk(machine))
-        })
+        world.members().find_map(|machine| self.account(machine).or_else(|| self.disk(machine)))
     }
 
     fn owed(&self, world: &World) -> Vec<String> {
