@@ -6,6 +6,7 @@ use crate::{Archive, Result};
 
 /// Sorts after all other names, so a recursive deletion removes it last.
 const WRITER: &str = "writer";
+/// The conflict marker, which a second writer with the same identity creates.
 const RIVAL: &str = "rival";
 
 impl Archive {
@@ -28,7 +29,7 @@ impl Archive {
         Ok(self.store.get(RIVAL).await?.is_some())
     }
 
-    /// A rival that is still running reports itself again.
+    /// A conflicting writer that is still running recreates the marker.
     pub async fn clear_rival(&self) -> Result<()> {
         self.store.delete(vec![RIVAL.to_owned()]).await
     }

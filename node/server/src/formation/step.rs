@@ -10,7 +10,7 @@ pub(super) enum Answer {
     Alone,
     /// It is in a cluster, which this node can join with the token.
     Cluster(JoinToken),
-    /// It may be in a cluster, or is misconfigured. The reason continues a sentence that begins with the seed's address.
+    /// The seed may be in a cluster, or is misconfigured. The reason continues a sentence that begins with its address.
     Unclear(String),
     /// No node with the join secret has answered. The reason has the same form.
     Unreachable(String),

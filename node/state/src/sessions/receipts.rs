@@ -15,8 +15,8 @@ pub(crate) fn digest(topic: &str, payload: &[u8]) -> Digest {
 #[derive(Clone, Copy, Debug)]
 struct Receipt {
     digest: Digest,
-    /// It was unreleased where a restored log ends. The client may have released and reused the ID since, so the ID alone
-    /// does not identify a duplicate.
+    /// The publish was unreleased where a restored log ends. The client may have released and reused the ID since, so the
+    /// ID alone does not identify a duplicate.
     is_in_doubt: bool,
 }
 

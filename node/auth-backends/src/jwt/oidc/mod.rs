@@ -77,7 +77,7 @@ pub enum Rejection {
     /// For the caller to return, which knows the declared tenants.
     #[error("{name} is limited to the tenant {tenant}, which does not exist")]
     UnknownTenant { name: String, tenant: Tenant },
-    /// For the caller to return, as well.
+    /// The caller returns this variant too.
     #[error(
         "an earlier tenant named {0} was removed, and the token's iat claim is not later than that; sign in again"
     )]
