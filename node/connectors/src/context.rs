@@ -35,6 +35,12 @@ pub struct Context {
     pub legacy_client_ids: bool,
     /// Tells the flow's tenant from removed ones of the same name, whose remote sessions it must not resume. 0: none.
     pub tenant_generation: u64,
+    /// The Raft cluster ID. Unlike `cluster`, it changes with every restore, recovery and promotion.
+    pub incarnation: Arc<str>,
+    /// The name of the site, if the flow is part of a site bridge.
+    pub site: Option<Arc<str>>,
+    /// Whether the cluster was a drill when this node started.
+    pub is_drill: bool,
 }
 
 /// The secrets of a node: the variable `ROOKERY_SECRET_NAME`, or the file `NAME` in a folder.

@@ -21,6 +21,7 @@
 
 mod batch;
 pub mod broker;
+pub(crate) mod checkpoint;
 mod discovery;
 mod driver;
 mod echo;
@@ -28,6 +29,7 @@ pub mod form;
 pub mod inbox;
 mod lane;
 pub mod link;
+mod obsolete;
 mod outbox;
 pub mod reader;
 pub mod session;

@@ -73,11 +73,20 @@ impl Inlet {
         self.target.url.rsplit_once('@').map_or(&self.target.url, |(_, server)| server)
     }
 
-    /// Precedes its checkpoints: that of another server, topic or consumer means nothing here.
+    /// Identifies the server, the topics and the consumer.
     fn tag(&self) -> String {
+        self.tag_with(&self.names)
+    }
+
+    /// Precedes its checkpoints, which mean nothing under another tag. An MQTT session outlives a change of filters.
+    fn checkpoint_tag(&self) -> String {
+        if self.is_mqtt() { self.tag_with(&[]) } else { self.tag() }
+    }
+
+    fn tag_with(&self, names: &[Box<str>]) -> String {
         let consumer =
             ["group", "client_id"].map(|name| self.target.options.get(name).map_or("", String::as_str));
-        let parts = [self.server(), &self.names.join("\0"), &consumer.join("\0")].join("\0");
+        let parts = [self.server(), &names.join("\0"), &consumer.join("\0")].join("\0");
         format!("{:08x}:", crc32c::crc32c(parts.as_bytes()))
     }
 }
@@ -89,7 +98,12 @@ pub(crate) struct Inflow {
     claim: Box<dyn Claim>,
     reader: Reader,
     tag: String,
-    checkpointed_at: Option<Instant>,
+    /// The tag under which release 0.3 stored checkpoints.
+    legacy_tag: String,
+    /// The checkpoint describes a session rather than a position, so it rarely changes, and is stored without delay.
+    has_session: bool,
+    /// The last checkpoint that was proposed, and when.
+    proposed: Option<(String, Instant)>,
 }
 
 /// The part of it that needs the claim.
@@ -121,16 +135,20 @@ struct OpenRecord {
 
 impl Inflow {
     pub fn new(flow: Arc<Flow>, inlet: Inlet, context: Arc<Context>, claim: Box<dyn Claim>) -> Self {
-        let (server, tag) = (inlet.server().into(), inlet.tag());
+        let server = inlet.server().into();
+        let tag = inlet.checkpoint_tag();
+        let legacy_tag = inlet.tag();
+        let has_session = inlet.is_mqtt();
         let open = move |legacy_client_ids| {
             inlet.open(&Arc::new(Context { legacy_client_ids, ..Context::clone(&context) }))
         };
-        Self { tag, ..Self::reading(flow, server, Box::new(open), claim) }
+        Self { tag, legacy_tag, has_session, ..Self::reading(flow, server, Box::new(open), claim) }
     }
 
     /// Has it record the Sparkplug births of an MQTT source. As with checkpoints, those of another tag do not apply.
     pub fn with_births(mut self, inlet: &Inlet, store: Option<Arc<dyn BirthStore>>) -> Self {
-        let (flow, source) = (self.reader.flow.name.clone(), crc32c::crc32c(self.tag.as_bytes()));
+        let flow = self.reader.flow.name.clone();
+        let source = crc32c::crc32c(inlet.tag().as_bytes());
         let store = store.filter(|_| inlet.reads_births());
         self.reader.births = store.map(|store| RemoteBirths::new(store, flow, source, inlet.names.clone()));
         self
@@ -160,29 +178,43 @@ impl Inflow {
             backoff: Backoff::default(),
             retry_at: None,
         };
-        Self { claim, reader, tag: String::new(), checkpointed_at: None }
+        Self {
+            claim,
+            reader,
+            tag: String::new(),
+            legacy_tag: String::new(),
+            has_session: false,
+            proposed: None,
+        }
     }
 
     fn connect(&mut self) -> Result<(), SourceError> {
         let FlowState { checkpoint, predates_queues, .. } = self.claim.remembered();
         let source = self.reader.source.insert((self.reader.open_source)(predates_queues)?);
-        if let Some(checkpoint) = checkpoint.as_deref().and_then(|text| text.strip_prefix(&self.tag)) {
+        let tags = [&self.tag, &self.legacy_tag];
+        if let Some(checkpoint) = tags.into_iter().find_map(|tag| checkpoint.as_deref()?.strip_prefix(tag)) {
             source.resume(checkpoint);
+        }
+        if self.has_session {
+            // Record new filters before the remote broker has them.
+            self.checkpoint();
         }
         Ok(())
     }
 
     /// Stores the first checkpoint at once, and later ones now and then.
     fn checkpoint(&mut self) {
-        if self.checkpointed_at.is_some_and(|at| at.elapsed() < CHECKPOINT_INTERVAL) {
+        let recent = self.proposed.as_ref().filter(|(_, at)| at.elapsed() < CHECKPOINT_INTERVAL);
+        if recent.is_some() && !self.has_session {
             return;
         }
         let Some(checkpoint) = self.reader.source.as_ref().and_then(|source| source.checkpoint()) else {
             return;
         };
         let text = format!("{}{checkpoint}", self.tag);
-        if self.claim.remembered().checkpoint.as_deref() != Some(&text) {
-            self.checkpointed_at = Some(env::now());
+        let is_proposed = recent.is_some_and(|(proposed, _)| *proposed == text);
+        if !is_proposed && self.claim.remembered().checkpoint.as_deref() != Some(&text) {
+            self.proposed = Some((text.clone(), env::now()));
             self.claim.remember(text);
         }
     }

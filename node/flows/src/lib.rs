@@ -26,6 +26,7 @@ mod row_id;
 mod runs;
 mod schemas;
 mod shares;
+mod site;
 mod sparkplug;
 mod stall;
 mod status;

@@ -46,6 +46,8 @@ pub struct Parts {
     pub node: Arc<str>,
     /// The cluster's id, which messages to other brokers carry.
     pub cluster_id: Arc<str>,
+    /// See [`connectors::Context::incarnation`].
+    pub incarnation: Arc<str>,
     pub sealer: Arc<Sealer>,
     /// Random for each start. It makes ids unique although a copy of the data directory repeats the epoch.
     pub nonce: u64,
@@ -155,6 +157,8 @@ impl Flows {
             around: Surroundings {
                 schemas: ArcSwap::default(),
                 births: parts.cluster.births(),
+                is_drill: parts.cluster.is_drill(),
+                incarnation: parts.incarnation,
                 node,
                 cluster,
                 sealer,

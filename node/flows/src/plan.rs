@@ -24,6 +24,8 @@ pub(crate) struct Surroundings {
     pub node: Arc<str>,
     /// The cluster's id.
     pub cluster: Arc<str>,
+    pub incarnation: Arc<str>,
+    pub is_drill: bool,
     pub sealer: Option<Arc<Sealer>>,
     pub secrets: Secrets,
     pub reach: Reach,
@@ -72,9 +74,21 @@ impl Plan {
     /// Reads a definition as the cluster stores it. See [`Context::tenant_generation`].
     pub fn read(name: &str, text: &str, tenant_generation: u64, around: &Surroundings) -> Self {
         let flow = name.into();
-        let Surroundings { schemas, births, node, cluster, sealer, secrets, reach, files } = around;
+        let Surroundings {
+            schemas,
+            births,
+            node,
+            cluster,
+            incarnation,
+            is_drill,
+            sealer,
+            secrets,
+            reach,
+            files,
+        } = around;
         let (sealer, secrets, reach) = (sealer.clone(), secrets.clone(), reach.clone());
         let (node, cluster, files) = (node.clone(), cluster.clone(), files.clone());
+        let read = serde_json::from_str::<Definition>(text).map_err(|error| error.to_string());
         let context = Arc::new(Context {
             flow,
             node,
@@ -85,9 +99,11 @@ impl Plan {
             files,
             legacy_client_ids: false,
             tenant_generation,
+            incarnation: incarnation.clone(),
+            site: read.as_ref().ok().and_then(|definition| definition.site(name)).map(Arc::from),
+            is_drill: *is_drill,
         });
-        let read = serde_json::from_str(text).map_err(|error| error.to_string());
-        let checked = read.and_then(|definition: Definition| {
+        let checked = read.and_then(|definition| {
             let checked = definition.check(name).map_err(|error| error.to_string())?;
             Ok((definition, checked))
         });

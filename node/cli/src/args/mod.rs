@@ -5,6 +5,7 @@ mod api;
 mod archive;
 mod backup;
 mod bench;
+mod bridge_add;
 mod bridges;
 mod certificates;
 mod chart;
@@ -40,7 +41,8 @@ pub use api::{ApiArgs, ApiKeyCommand, NodeArgs};
 pub use archive::{ArchiveCommand, ConfirmedArgs, RestoreArgs};
 pub use backup::{BackupArgs, BackupCommand, CopyArgs};
 pub use bench::{BenchArgs, Work};
-pub use bridges::{BridgeArgs, BridgeCommand};
+pub use bridge_add::BridgeArgs;
+pub use bridges::BridgeCommand;
 pub use certificates::{IssueArgs, TlsCommand};
 pub use chart::ChartCommand;
 pub use clients::{

@@ -272,6 +272,11 @@ impl Session {
                     reader.subscribed(&ack);
                 }
             }
+            Packet::UnsubAck(ack) => {
+                if let Some(reader) = &mut self.reader {
+                    reader.unsubscribed(&ack);
+                }
+            }
             Packet::PingResp => {}
             other => return Err(unexpected(&other)),
         }

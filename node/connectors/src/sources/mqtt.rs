@@ -11,6 +11,7 @@ use util::env;
 
 use super::{Done, Loss, Next, Record, Source, SourceError};
 use crate::mqtt::broker::{Broker, Identity, NODE};
+use crate::mqtt::checkpoint::Checkpoint;
 use crate::mqtt::form::Hops;
 use crate::mqtt::inbox::Arrival;
 use crate::mqtt::link::Link;
@@ -35,8 +36,8 @@ struct Topics {
     hops: Hops,
     /// Makes the ids of records unique among sources.
     name: u64,
-    /// The checkpoint: the client id under which the flow has subscribed before.
-    resumed: Option<String>,
+    /// The stored checkpoint, if the flow has subscribed before.
+    resumed: Option<Checkpoint>,
     /// `Some` once this source is the reader of the link's session.
     link: Option<Arc<Link>>,
 }
@@ -89,10 +90,38 @@ impl Topics {
         let has_subscribed = self.resumed.is_some();
         link.update(|session| {
             session.attach(|echoes| {
-                Reader::new(self.broker.clone(), &self.filters, self.qos, has_subscribed, echoes)
+                let mut reader =
+                    Reader::new(self.broker.clone(), &self.filters, self.qos, has_subscribed, echoes);
+                reader
+                    .prune(self.resumed.iter().flat_map(|resumed| &resumed.filters).map(|filter| &**filter));
+                if self.lacks_retained() {
+                    reader.refresh_retained();
+                }
+                reader
             })
         })?;
         Ok(self.link.insert(link).clone())
+    }
+
+    /// Whether a site may resume a session whose retained messages went to a predecessor.
+    fn lacks_retained(&self) -> bool {
+        self.context.site.is_some()
+            && self.resumed.as_ref().is_none_or(|resumed| resumed.incarnation != *self.context.incarnation)
+    }
+
+    /// The checkpoint of an attached source, without the filters that it wants.
+    fn session_checkpoint(&self, session: &Session) -> Option<Checkpoint> {
+        let reader = session.reader.as_ref().filter(|reader| reader.has_subscribed)?;
+        let incarnation = if reader.has_completed_round {
+            &*self.context.incarnation
+        } else {
+            self.resumed.as_ref().map_or("", |resumed| &resumed.incarnation)
+        };
+        Some(Checkpoint {
+            client_id: self.identity.client_id.clone(),
+            incarnation: incarnation.to_owned(),
+            filters: reader.obsolete_filters().clone(),
+        })
     }
 
     async fn read(&mut self, max: usize) -> Result<Vec<Record>, String> {
@@ -113,7 +142,17 @@ impl Topics {
                     .await
             }
         };
-        Ok(arrivals?.iter().filter_map(|arrival| self.record(arrival)).collect())
+        let records: Vec<Record> = arrivals?.iter().filter_map(|arrival| self.record(arrival)).collect();
+        // No checkpoint lists the filters of a removed flow, or those that were added after a backup.
+        if self.context.site.is_some()
+            && let Some(stray) =
+                records.iter().find(|record| record.is_left_out && !self.names(&record.topic))
+        {
+            link.update(|session| {
+                session.reader.iter_mut().for_each(|reader| reader.note_stray(&stray.topic))
+            });
+        }
+        Ok(records)
     }
 
     /// Never `None`: the session has decoded the packet before.
@@ -149,7 +188,12 @@ impl Topics {
 
     fn lost_session(&self) -> Loss {
         let (place, id) = (&self.broker.place, &self.identity.client_id);
-        let why = match self.resumed.as_ref().filter(|earlier| *earlier != id) {
+        let why = match self
+            .resumed
+            .as_ref()
+            .map(|resumed| &resumed.client_id)
+            .filter(|earlier| *earlier != id)
+        {
             Some(earlier) => {
                 format!("{place}: the client id is now {id}, so messages queued for {earlier} are not read")
             }
@@ -194,13 +238,16 @@ impl Source for Topics {
     }
 
     fn checkpoint(&self) -> Option<String> {
-        let has_subscribed =
-            |session: &Session| session.reader.as_ref().is_some_and(|reader| reader.has_subscribed);
-        self.link.as_ref()?.inspect(has_subscribed).then(|| self.identity.client_id.clone())
+        let mut checkpoint = match &self.link {
+            Some(link) => link.inspect(|session| self.session_checkpoint(session))?,
+            None => self.resumed.clone()?,
+        };
+        checkpoint.filters.extend(self.filters.iter().cloned());
+        Some(checkpoint.encode())
     }
 
     fn resume(&mut self, checkpoint: &str) {
-        self.resumed = Some(checkpoint.to_owned());
+        self.resumed = Some(Checkpoint::decode(checkpoint, &self.context));
     }
 
     fn take_loss(&mut self) -> Option<Loss> {

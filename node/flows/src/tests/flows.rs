@@ -27,6 +27,7 @@ impl Node {
         let (published, cluster) = (Arc::<Published>::default(), Arc::<ScriptedCluster>::default());
         let memory = MemoryAccount::new(0);
         let flows = Flows::start(Parts {
+            incarnation: Arc::default(),
             node: "n1".into(),
             cluster_id: "c".into(),
             sealer: Sealer::new("c".into(), b"secret"),

@@ -56,6 +56,7 @@ impl FlowRunner {
         let parts = Parts {
             node: node.info().name.as_str().into(),
             cluster_id,
+            incarnation: member.channels.identity().cluster.to_string().into(),
             sealer: sealer.clone(),
             nonce: env::random_u64(),
             epoch: node.epoch(),
