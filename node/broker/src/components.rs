@@ -27,6 +27,7 @@ use crate::observe::Observers;
 use crate::publish::Publisher;
 use crate::publish::delayed::DelayedMessages;
 use crate::shared::SharedSubscriptions;
+use crate::sites::SiteLinks;
 use crate::subscribe::Subscriptions;
 use crate::subscribe::overlap::OverlapPolicy;
 use crate::subscribe::presubscribe::Presubscriptions;
@@ -51,6 +52,8 @@ pub struct BrokerConfig {
     pub backlog: BacklogBudget,
     /// The node's, which exists before the broker.
     pub events: Arc<events::EventLog>,
+    /// A secret that is the same on all nodes.
+    pub cluster_secret: Vec<u8>,
 }
 
 /// The components of the broker. The public ones have methods for operators and flows.
@@ -77,6 +80,7 @@ pub struct Broker {
     pub streams: Arc<Streams>,
     pub work_queues: Arc<WorkQueues>,
     pub flow_queues: Arc<FlowQueues>,
+    pub sites: Arc<SiteLinks>,
     pub(crate) index: Arc<IndexLock>,
     pub(crate) queues: Arc<SessionQueues>,
     pub(crate) dispatcher: Arc<Dispatcher>,
@@ -148,6 +152,7 @@ impl Broker {
                 &publisher,
             ),
             flow_queues: FlowQueues::new(&node, &backlogs),
+            sites: SiteLinks::new(&node, &acl, config.cluster_secret),
             tenants: KnownTenants::default(),
             overlap: OverlapPolicy::default(),
             drain: Drainer::new(&node),
@@ -228,6 +233,7 @@ impl Broker {
             streams: _,
             work_queues: _,
             flow_queues: _,
+            sites: _,
             index: _,
             queues: _,
             dispatcher: _,

@@ -11,6 +11,7 @@
 //!   components    `Broker`, and its constructor
 //! Requests
 //!   leader        the clock and the sweeps of the leader
+//!   sites         the handshake and the frames of site links
 //!   connect       CONNECT and DISCONNECT, drains, rebalancing
 //!   subscribe     SUBSCRIBE and UNSUBSCRIBE, presubscriptions, `$SYS`
 //!   work_queues   workers and their jobs
@@ -64,6 +65,7 @@ mod quotas;
 mod service;
 mod shared;
 mod sink_error;
+mod sites;
 mod streams;
 mod subscribe;
 mod tenants;

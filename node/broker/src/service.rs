@@ -11,7 +11,7 @@ use serde_json::json;
 use session::tap::{delivery_event_name, event};
 use session::{
     AckTicket, AuthStep, Conn, ConnectRequest, DeliveryInterest, DeliveryStage, Ended, Event, JobTicket,
-    LogIn, Metric, Rejection, SentMessage, Service, SubscribeItem, Unacknowledged,
+    LogIn, Metric, Rejection, SentMessage, Service, SiteLink, SubscribeItem, Unacknowledged,
 };
 use state::{DeliveryStep, DropReason, NodeId, QueueSeq, WORKER_PREFIX};
 use util::env;
@@ -20,6 +20,7 @@ use crate::Broker;
 use crate::access::authenticate::Authentication;
 use crate::events::{EventKind, Origin};
 use crate::publish::Request;
+use crate::sites::{SiteMessage, SiteSession};
 use crate::trace::Tracer;
 
 /// The broker as its connections see it.
@@ -50,6 +51,45 @@ impl Front {
         self.broker.node.drops.set_tracer(tracer.clone());
         Self { tracer: Some(tracer), ..self }
     }
+
+    #[inline]
+    fn receive(&self, request: Request<'_>, expiry_s: Option<u32>) -> usize {
+        let Request { conn, publication, ticket, packet_id, .. } = request;
+        if let Some(ticket) = ticket {
+            self.broker.observers.publish_timer.begin(conn, ticket);
+        }
+        if conn.context().is_traced() {
+            conn.trace(|| received(publication, packet_id));
+            // An answer about a job is not published, and needs no publish rule.
+            if self.tracer.as_ref().is_some_and(|tracer| tracer.explains())
+                && !publication.topic.starts_with(WORKER_PREFIX)
+            {
+                self.broker.publisher.explain(conn, publication);
+            }
+        }
+        if publication.topic.starts_with(WORKER_PREFIX) {
+            self.broker.work_queues.answer(conn, publication.topic, publication.payload, ticket);
+            return 0;
+        }
+        let stamped =
+            self.broker.stamps.apply(conn, conn.client(), publication.topic, publication.properties);
+        let stamped = stamped.as_deref().map(|properties| Publication { properties, ..*publication });
+        let request = Request { publication: stamped.as_ref().unwrap_or(publication), ..request };
+        self.broker.publisher.receive(request, expiry_s, || self.access().denied())
+    }
+
+    #[cold]
+    fn receive_from_site(&self, request: Request<'_>, link: &Arc<SiteLink>) -> usize {
+        let Request { conn, publication, ticket, .. } = request;
+        let Some(SiteMessage { decoded, expiry_s, link }) =
+            self.broker.sites.receive(conn, link, publication, ticket)
+        else {
+            return 0;
+        };
+        let payload = decoded.payload.as_deref().unwrap_or(publication.payload);
+        let publication = &Publication { payload, properties: &decoded.properties, ..*publication };
+        self.receive(Request { publication, link: link.as_ref(), ..request }, expiry_s)
+    }
 }
 
 impl Service for Front {
@@ -78,8 +118,14 @@ impl Service for Front {
     }
 
     fn connect(&self, conn: &Arc<Conn>, request: &ConnectRequest<'_>) {
-        if let Some(request) = self.authentication.admit(conn, request) {
-            self.broker.connect.connect(conn, &request);
+        let Some(request) = self.authentication.admit(conn, request) else { return };
+        let may_claim = |client_id: &str| self.authentication.admits_as(conn, &request, client_id);
+        match self.broker.sites.accept(conn, &request, may_claim) {
+            None => self.broker.connect.connect(conn, &request),
+            Some(SiteSession { client_id, expiry_s }) => {
+                let request = ConnectRequest { client_id: &client_id, expiry_s, ..request.into_owned() };
+                self.broker.connect.connect(conn, &request);
+            }
         }
     }
 
@@ -91,28 +137,11 @@ impl Service for Front {
         ticket: Option<AckTicket>,
         packet_id: u16,
     ) -> usize {
-        if let Some(ticket) = ticket {
-            self.broker.observers.publish_timer.begin(conn, ticket);
+        let request = Request { conn, publication, ticket, packet_id, link: None };
+        match conn.link() {
+            None => self.receive(request, expiry_s),
+            Some(link) => self.receive_from_site(request, &link),
         }
-        if conn.context().is_traced() {
-            conn.trace(|| received(publication, packet_id));
-            // An answer about a job is not published, and needs no publish rule.
-            if self.tracer.as_ref().is_some_and(|tracer| tracer.explains())
-                && !publication.topic.starts_with(WORKER_PREFIX)
-            {
-                self.broker.publisher.explain(conn, publication);
-            }
-        }
-        if publication.topic.starts_with(WORKER_PREFIX) {
-            self.broker.work_queues.answer(conn, publication.topic, publication.payload, ticket);
-            return 0;
-        }
-        let stamped =
-            self.broker.stamps.apply(conn, conn.client(), publication.topic, publication.properties);
-        let stamped = stamped.as_deref().map(|properties| Publication { properties, ..*publication });
-        let request =
-            Request { conn, publication: stamped.as_ref().unwrap_or(publication), ticket, packet_id };
-        self.broker.publisher.receive(request, expiry_s, || self.access().denied())
     }
 
     fn is_restored_publish(&self, conn: &Conn, publication: &Publication<'_>, packet_id: u16) -> bool {

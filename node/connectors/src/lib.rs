@@ -31,7 +31,6 @@ mod provenance;
 mod redact;
 mod redis;
 mod report;
-mod seal;
 mod servers;
 mod sources;
 mod table;
@@ -46,6 +45,7 @@ use std::sync::Arc;
 
 use ::mqtt::{Properties, Property, QoS};
 use futures::future::BoxFuture;
+use site_link::seal;
 use sql::Row;
 use util::env::Instant;
 

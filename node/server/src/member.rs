@@ -143,6 +143,7 @@ impl Member {
             delayed: parts.delayed_limits,
             backlog: parts.backlog_budget,
             events: parts.events,
+            cluster_secret: channels.identity().keyring.seed().to_vec(),
         };
         let broker = Broker::new(services, config);
         broker.backlogs.spawn_tasks(&stopped);

@@ -29,6 +29,8 @@ const COUNT_PACKETS_AT: u16 = 1024;
 mod flag {
     /// The protocol level; 0 until CONNECT arrives.
     pub const VERSION: u8 = 0b111;
+    /// Not a protocol level: MQTT 5.0 with a site link.
+    pub const VERSION_LINK: u8 = VERSION;
     pub const BRIDGE: u8 = 1 << 3;
     pub const CLEAN_START: u8 = 1 << 4;
     pub const PERSISTENT: u8 = 1 << 5;
@@ -200,6 +202,16 @@ impl Conn {
         self.flags.load(Ordering::Relaxed) & flag::BRIDGE != 0
     }
 
+    /// Whether the client is a site with a [link](Self::link).
+    #[inline]
+    pub fn is_link(&self) -> bool {
+        self.flags.load(Ordering::Relaxed) & flag::VERSION == flag::VERSION_LINK
+    }
+
+    pub(super) fn mark_as_link(&self) {
+        self.flags.fetch_or(flag::VERSION_LINK, Ordering::Relaxed);
+    }
+
     /// Whether the session is replicated; see [`Grant::persistent`].
     pub fn is_persistent(&self) -> bool {
         self.flags.load(Ordering::Acquire) & flag::PERSISTENT != 0
@@ -270,7 +282,8 @@ impl Conn {
 
     /// How safe a publish of the client is when it is acknowledged.
     pub fn durability(&self) -> Durability {
-        self.transport.durability()
+        // A site must learn of every refusal, and only `apply` knows its holds.
+        if self.is_link() { Durability::Quorum } else { self.transport.durability() }
     }
 
     /// The limits of this connection.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use auth::{Exchange, Failure, Outcome, Principal};
 use mqtt::{Auth, ConnAck, Connect, MAX_REMAINING_LEN, ReasonCode, UserProperties, Version, encode};
+use site_link::Frame as _;
 
 use super::closing::Stage;
 use super::deliver::Sending;
@@ -107,6 +108,9 @@ impl Handshake<'_> {
             let mut stated = Vec::new();
             // Both strings are short, so this cannot fail.
             let _ = encode::user_property(&mut stated, "durability", self.conn.durability().name());
+            if let Some(link) = &out.cold().link {
+                link.accept.write_handshake(&mut stated);
+            }
             let ack = ConnAck {
                 session_present,
                 session_expiry_s: (grant.expiry_s != connack.expiry_asked_s).then_some(grant.expiry_s),

@@ -36,6 +36,7 @@ pub struct Held {
     pub packet_id: u16,
     /// The node's epoch when the publish arrived.
     pub epoch: Epoch,
+    pub link: Option<Box<state::LinkedPublish>>,
 }
 
 /// A publisher's messages that are under way. A publish through the log waits until the forwards before it
@@ -362,7 +363,13 @@ mod tests {
             expires_at_ms: 0,
             publisher: "p",
         };
-        Held { message: publication.to_message(), ticket: ticket.map(AckTicket), packet_id: 0, epoch: 1 }
+        Held {
+            message: publication.to_message(),
+            ticket: ticket.map(AckTicket),
+            packet_id: 0,
+            epoch: 1,
+            link: None,
+        }
     }
 
     #[test]

@@ -36,6 +36,7 @@ pub(super) struct Cold {
     /// The client's Maximum Packet Size.
     pub maximum_packet: Option<u32>,
     pub connack: Option<Box<PendingConnack>>,
+    pub link: Option<Arc<crate::SiteLink>>,
     pub sending: Option<Box<Sending>>,
     pub receiving: Option<Box<Receiving>>,
     pub memory: Option<Box<OutboundMemory>>,
@@ -461,6 +462,7 @@ impl Outbound {
                 || cold.chain.is_some()
                 || cold.maximum_packet.is_some()
                 || cold.connack.is_some()
+                || cold.link.is_some()
                 || cold.sending.is_some()
                 || cold.receiving.is_some()
                 || cold.replays.is_some()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 
 use accounting::MemoryAccount;
-use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, Version};
+use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, UserProperties, Version};
 use state::{DeliveryStep, Incarnation, QueueSeq, StoredOptions};
 
 use super::{AuthStep, Conn, DeliveryInterest, DeliveryStage, Event, JobTicket, LogIn, Metric, SentMessage};
@@ -47,6 +47,7 @@ pub struct ConnectRequest<'a> {
     pub keep_alive_s: u16,
     pub receive_maximum: u16,
     pub will: Option<WillRequest<'a>>,
+    pub user_properties: UserProperties<'a>,
     /// `None`: it has just arrived.
     pub waited: Option<AuthenticationWait>,
 }

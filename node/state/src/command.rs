@@ -240,6 +240,7 @@ pub enum Command {
     /// Replaces the limits of the [state credit](crate::StateCredit).
     Credit(crate::CreditLimits),
     Identity(crate::IdentityCommand),
+    Site(crate::SiteCommand),
 }
 
 impl Command {
@@ -255,6 +256,7 @@ impl Command {
             | Self::Date(_)
             | Self::StateBudget(_)
             | Self::Credit(_)
+            | Self::Site(crate::SiteCommand::Sync(_))
             | Self::Archive(crate::ArchiveCommand::Report(_)) => true,
             _ => false,
         }
@@ -293,6 +295,8 @@ pub struct Publish {
     pub user: Option<Arc<str>>,
     /// The publish is stale if an earlier one of this run was refused, so that it cannot overtake that one.
     pub run: Option<crate::RunId>,
+    /// Set for a message that has crossed a site link.
+    pub link: Option<Box<crate::LinkedPublish>>,
 }
 
 impl Publish {
@@ -307,6 +311,7 @@ impl Publish {
             skipped: Vec::new(),
             user: None,
             run: None,
+            link: None,
         }
     }
 }

@@ -20,6 +20,7 @@
 //!   routing       topic index, routes, shared subscriptions, deduplication
 //!   delayed       delayed messages and their quotas
 //!   work_queues   named feeds of jobs, and their dead letters
+//!   sites         linked sites, and the positions that they have delivered
 //!   streams       named feeds with retention
 //!   queues        the queues of sessions and of shared subscriptions, and their payloads
 //!   backlog       feeds and cursors: the part of the queues that is in the message store
@@ -84,6 +85,7 @@ mod retained;
 mod routing;
 mod sessions;
 mod sharing;
+mod sites;
 mod snapshot;
 mod streams;
 mod subscription;
@@ -160,6 +162,9 @@ pub use sessions::listed::Listed;
 pub use sessions::logins::{ClientOfUser, Login};
 pub use sessions::view::{ClientInfo, SessionsView};
 pub use sessions::will::{Will, WillFate};
+pub use site_link::Role as SiteRole;
+pub use sites::endpoint::{Endpoint, SessionChoice};
+pub use sites::{LinkedPublish, Site, SiteCommand, SiteKey, SiteSync, Sites};
 pub use snapshot::{Contents, Frozen};
 pub use streams::erasure::{Erase, Erasures, Swept};
 pub use streams::places::{Place, Places, ReadSpan, Seek, StreamPage};

@@ -166,6 +166,19 @@ pub const GROUP_IN_MEMORY: Size = Size { messages: 4_096, bytes: 4 << 20 };
 /// subscription assigns to it, and the first one of a subscription to presence.
 pub const ASSIGNED_IN_MEMORY: Size = Size { messages: 100_000, bytes: 64 << 20 };
 
+/// The connections of linked sites divide this fraction of the smallest state budget into their allowances.
+pub const SITE_BUDGET_DIVISOR: u64 = 16;
+/// The bounds of one allowance.
+pub const SITE_ALLOWANCE_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=2 << 20;
+/// The bounds of the limit on those connections. Further bridges use plain MQTT.
+pub const SITE_ENDPOINTS: std::ops::RangeInclusive<usize> = 1_024..=65_536;
+/// The connections under one name and user, which a fleet with one configuration shares.
+pub const SITE_ENDPOINTS_PER_NAME: usize = 256;
+/// The queue of a site's session takes retained messages at QoS 0 up to this size. Beyond it, each topic's last one waits.
+pub const SITE_RETAINED_IN_MEMORY: Size = Size { messages: 4_096, bytes: 4 << 20 };
+/// The positions that an inbound flow remembers: 4,096, twice what the center can redeliver.
+pub const DOWNLINK_POSITIONS_BYTES: usize = 256 << 10;
+
 /// What a session or a shared subscription holds in memory while a node reports memory [`Pressure`](crate::Pressure).
 pub const UNDER_PRESSURE: Size = Size { messages: 32, bytes: 16 << 10 };
 

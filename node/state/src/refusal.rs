@@ -7,7 +7,7 @@ use crate::{DelayedLimit, QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope};
 /// The reasons to refuse a publish, in the order in which they are checked.
 ///
 /// The publisher's node checks those up to `LogFull` before it proposes the publish (`broker/src/publish/admit.rs`).
-/// `apply` checks those from `Quota` to `DelayedLimit`.
+/// `apply` checks those from `Held` to `DelayedLimit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalCause {
     /// A flow's dead letters are at their limit, and most of them are from this publisher.
@@ -20,6 +20,8 @@ pub enum RefusalCause {
     NoMemory,
     /// Too much is waiting for the log or the message store.
     LogFull,
+    /// The message would overtake a refused one of the same site.
+    Held,
     /// The message would exceed a quota of its tenant or user.
     Quota(QuotaExceeded),
     /// The retained messages are at their limit.
@@ -61,6 +63,7 @@ impl Refusal {
             }
             Cause::DeadLetters
             | Cause::NoMemory
+            | Cause::Held
             | Cause::Quota(_)
             | Cause::RetainedLimit
             | Cause::DelayedLimit(_) => true,

@@ -305,6 +305,11 @@ impl Authentication {
         Some(request)
     }
 
+    /// Whether an admitted client would also have been admitted with this client ID.
+    pub fn admits_as(&self, conn: &Conn, request: &ConnectRequest<'_>, client_id: &str) -> bool {
+        self.refusal(conn, &ConnectRequest { client_id, ..request.clone() }).is_none()
+    }
+
     /// A will that the ACL denies refuses the client, or is dropped before it reaches the session.
     fn authorize_will<'r, 'a>(
         &self,

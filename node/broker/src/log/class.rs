@@ -1,7 +1,8 @@
 //! Classifies every command. The match has no wildcard, so a new command does not compile until it is listed here.
 
 use state::{
-    BirthOrigin, Command, DelayedChange, JobResult, RebalanceCommand, StreamCommand, UsageReport, WorkCommand,
+    BirthOrigin, Command, DelayedChange, JobResult, RebalanceCommand, SiteCommand, StreamCommand,
+    UsageReport, WorkCommand,
 };
 
 /// How a command enters the log.
@@ -116,6 +117,12 @@ impl Traits {
 
             Command::Advance(pages) if pages.iter().all(|page| page.entries.is_empty()) => Cleanup.plain(),
             Command::Advance(_) => Work.plain(),
+            Command::Site(command) => match command {
+                SiteCommand::Sync(_) => Work.plain(),
+                // It must precede the site's next publish.
+                SiteCommand::Hold { .. } => Continuation.plain(),
+                SiteCommand::Remove { .. } => Cleanup.awaited(),
+            },
             Command::Births(batch) => match batch.origin {
                 BirthOrigin::Local { .. } => Continuation.plain(),
                 BirthOrigin::Remote { .. } => Work.plain(),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use cluster::raft::{Abandoned, Applied};
 use mqtt::{Message, Publication, QoS, ReasonCode, topic};
 use session::{AckTicket, Cause, Conn, Durability, PublishOrder, Reason};
-use state::{Command, Incarnation, Outcome, Publish, has_message_id};
+use state::{Command, Incarnation, LinkedPublish, Outcome, Publish, RefusalCause, has_message_id};
 
 use super::admit::{Admitted, Candidate};
-use super::{Order, Plan, Publisher, Request, Turn};
+use super::refusal::refuse;
+use super::{Order, Plan, Publisher, Request, Turn, site_holds};
 use crate::lease::NO_QUORUM;
 use crate::log::{Proposal, Sponsor, Urgency};
 use crate::pacing::{Cost, Permit};
@@ -31,13 +32,16 @@ impl Publisher {
         skipped: &[Arc<str>],
         permit: Permit,
     ) {
-        let Request { conn, publication, ticket, .. } = *request;
+        let Request { conn, publication, ticket, packet_id, link } = *request;
+        if link.is_some() && site_holds::is_suspended(conn) {
+            return refuse(conn, ticket, RefusalCause::Held);
+        }
         let user = self.owning_user(conn, publication);
         let candidate = Candidate { publication, request: Some(request), user, skipped };
         let Admitted { reserved, durability, or_refuse, has_sinks, is_congested } =
             match self.admit_to_log(candidate) {
                 Ok(admitted) => admitted,
-                Err(refusal) => return self.refuse_and_audit(conn, ticket, publication.topic, refusal.cause),
+                Err(refusal) => return self.refuse_unproposed(request, refusal.cause),
             };
         let bytes = publication.size_bytes();
         let fence = self.required_incarnation(request, order);
@@ -62,9 +66,11 @@ impl Publisher {
                     skipped: skipped.to_vec(),
                     user: user.cloned(),
                     run: None,
+                    link: link.copied().map(Box::new),
                 };
                 (message, Command::Publish(publish))
             });
+        let is_sequenced = matches!(link, Some(LinkedPublish::Up { .. }));
         let (this, publisher) = (self.clone(), conn.clone());
         let done = move |result: Result<Applied, Abandoned>| {
             drop(reserved);
@@ -74,6 +80,9 @@ impl Publisher {
             if let Some(order) = publisher.publish_order().lock().as_mut() {
                 order.log_ended(applied.at.index, bytes);
                 order.throttle_if(|| this.node.log.is_saturated());
+            }
+            if is_sequenced && let Outcome::Refused(refusal) = &applied.outcome {
+                this.announce_hold(&publisher, packet_id, &message, refusal.cause);
             }
             this.applied(&publisher, &applied, ticket, &message);
             this.drain_held(&publisher);

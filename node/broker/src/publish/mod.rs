@@ -16,6 +16,7 @@ mod explain;
 mod logged;
 pub mod operator;
 pub(crate) mod refusal;
+mod site_holds;
 pub mod stamps;
 pub(crate) mod turn;
 pub(crate) mod will;
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 use session::{AckTicket, Cause, Conn, Held, Metric, Path, PublishOrder, Reason};
 use smallvec::SmallVec;
 use state::limits::STEPS_PER_DELIVERY;
-use state::{DropReason, Incarnation, NodeId, NodeIds, Online, RefusalCause, SharedMatch};
+use state::{DropReason, Incarnation, LinkedPublish, NodeId, NodeIds, Online, RefusalCause, SharedMatch};
 use util::env::Instant;
 
 use self::births::SparkplugRole;
@@ -76,6 +77,8 @@ pub(crate) struct Request<'a> {
     /// For its acknowledgement; `None` at QoS 0.
     pub ticket: Option<AckTicket>,
     pub packet_id: u16,
+    /// Set if it has come over a site link, at QoS 1 or 2.
+    pub link: Option<&'a LinkedPublish>,
 }
 
 impl Request<'_> {
@@ -190,7 +193,7 @@ impl Publisher {
         expiry_s: Option<u32>,
         denied: impl FnOnce() -> Denied,
     ) -> usize {
-        let Request { conn, publication, ticket, packet_id } = request;
+        let Request { conn, publication, ticket, packet_id, .. } = request;
         let Publication { topic, qos, retain, .. } = *publication;
         debug_assert_eq!(ticket.is_some(), qos != QoS::AtMostOnce, "QoS 1 and 2 are acknowledged");
         if let Some(ticket) = ticket
@@ -224,13 +227,13 @@ impl Publisher {
             return 0;
         }
         if self.observers.tap_refuses(topic, Some(conn)) {
-            self.refuse_and_audit(conn, ticket, topic, RefusalCause::DeadLetters);
+            self.refuse_unproposed(&request, RefusalCause::DeadLetters);
             self.disconnect_if_birth(conn, publication);
             return 0;
         }
         let expires_at_ms = self.node.clock.expires_at_ms(expiry_s);
         let publication = Publication { expires_at_ms, publisher: conn.client(), ..*publication };
-        self.route(conn, &publication, ticket, packet_id)
+        self.route(Request { publication: &publication, ..request })
     }
 
     /// Whether the cluster already has this publish, from a connection whose PUBREC was lost. This must be
@@ -247,13 +250,8 @@ impl Publisher {
 
     /// Sends a publish to its subscribers, or holds it until the earlier ones of its publisher have gone.
     /// Returns the work that this took, in deliveries.
-    pub(crate) fn route(
-        self: &Arc<Self>,
-        conn: &Arc<Conn>,
-        publication: &Publication<'_>,
-        ticket: Option<AckTicket>,
-        packet_id: u16,
-    ) -> usize {
+    pub(crate) fn route(self: &Arc<Self>, request: Request<'_>) -> usize {
+        let Request { conn, publication, ticket, packet_id, link } = request;
         if topic::is_reserved(publication.topic) {
             self.node.drops.publish(conn, DropReason::Denied, Some(publication.topic));
             if let Some(ticket) = ticket {
@@ -261,7 +259,6 @@ impl Publisher {
             }
             return 0;
         }
-        let request = Request { conn, publication, ticket, packet_id };
         let plan = self.plan(conn, publication);
         let mut order = conn.publish_order().lock();
         self.wait_again_if_leased(&mut order);
@@ -295,7 +292,14 @@ impl Publisher {
             self.send(&request, &mut order, &plan, permit)
         } else {
             let message = publication.to_message();
-            order.get_or_insert_default().hold(Held { message, ticket, packet_id, epoch: self.node.epoch() });
+            let link = link.copied().map(Box::new);
+            order.get_or_insert_default().hold(Held {
+                message,
+                ticket,
+                packet_id,
+                epoch: self.node.epoch(),
+                link,
+            });
             // Nothing was delivered, but routing still counts against the connection's budget.
             plan.shared.len() + plan.online.sessions.len()
         };
@@ -313,7 +317,11 @@ impl Publisher {
         let me = self.node.me;
         let Publication { topic, publisher, qos, .. } = *publication;
         let skipped = self.rejecting_flows(publication);
-        let exactly_once = qos == QoS::ExactlyOnce && conn.is_persistent();
+        let exactly_once = match qos {
+            QoS::AtMostOnce => false,
+            QoS::AtLeastOnce => conn.is_link(),
+            QoS::ExactlyOnce => conn.is_persistent() || conn.is_link(),
+        };
         let (found, sparkplug) = {
             let state = self.node.state();
             let found = if publication.retain || exactly_once {
@@ -438,8 +446,13 @@ impl Publisher {
                 continue;
             }
             let publication = held.message.borrow();
-            let request =
-                Request { conn, publication: &publication, ticket: held.ticket, packet_id: held.packet_id };
+            let request = Request {
+                conn,
+                publication: &publication,
+                ticket: held.ticket,
+                packet_id: held.packet_id,
+                link: held.link.as_deref(),
+            };
             let plan = self.plan(conn, &publication);
             let admission = self.admit(&request, order, &plan, 0);
             if admission == Admission::Refused {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use accounting::Owner;
 use cluster::raft::Abandoned;
 use mqtt::{Message, QoS, ReasonCode, tenant, topic};
+use site_link::Position;
 use state::{
-    ApiCredential, CONSUMER_PREFIX, Command, DelayedId, Outcome, Publish, Refusal, RefusalCause, RunPosition,
-    Sink, Unchanged,
+    ApiCredential, CONSUMER_PREFIX, Command, DelayedId, LinkedPublish, Outcome, Publish, Refusal,
+    RefusalCause, RunPosition, Sink, Unchanged,
 };
 use tokio::sync::oneshot;
 
@@ -57,6 +58,8 @@ impl Published {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Novelty {
     New,
+    /// A link may have delivered the message at this position before.
+    Linked(Position),
     Restored,
 }
 
@@ -105,6 +108,19 @@ impl Publisher {
         position: Option<RunPosition>,
     ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
         self.publish_with(message, position, Novelty::New)
+    }
+
+    /// As [`Self::publish_in_run`], for the inbound flow of a bridge. A repeated `link_position` publishes nothing.
+    ///
+    /// # Errors
+    /// [`Abandoned`]: the message may still be published.
+    pub fn publish_once(
+        self: &Arc<Self>,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+        link_position: Option<Position>,
+    ) -> impl Future<Output = Result<Published, Abandoned>> + Send + 'static {
+        self.publish_with(message, position, link_position.map_or(Novelty::New, Novelty::Linked))
     }
 
     /// As [`Self::publish_as_operator`], for a retained message from a backup. Streams and work queues have recorded it
@@ -194,7 +210,13 @@ impl Publisher {
             if novelty == Novelty::Restored && self.node.state().cluster().can_skip_sinks() {
                 skipped.push(Sink::ALL_DECLARED.into());
             }
-            let publish = Publish { or_refuse, skipped, run, ..Publish::new(Arc::clone(&message)) };
+            let link = match novelty {
+                Novelty::Linked(position) if self.node.state().cluster().has_site_links() => {
+                    Some(Box::new(LinkedPublish::Down { position }))
+                }
+                _ => None,
+            };
+            let publish = Publish { or_refuse, skipped, run, link, ..Publish::new(Arc::clone(&message)) };
             (message, Command::Publish(publish))
         });
         let this = self.clone();

@@ -7,7 +7,7 @@ use mqtt::ReasonCode;
 use session::{AckTicket, Conn, PublishRefusal};
 use state::{Refusal, RefusalCause};
 
-use super::Publisher;
+use super::{Publisher, site_holds};
 use crate::lease::NO_QUORUM;
 
 /// The reason code for a 5.0 client or an operator. The HTTP API derives its error from it.
@@ -27,6 +27,7 @@ const fn counter(cause: RefusalCause) -> PublishRefusal {
         RefusalCause::NodeBehind => PublishRefusal::NodeBehind,
         RefusalCause::DeadLetters
         | RefusalCause::NoMemory
+        | RefusalCause::Held
         | RefusalCause::Quota(_)
         | RefusalCause::RetainedLimit
         | RefusalCause::SinkFull
@@ -37,13 +38,14 @@ const fn counter(cause: RefusalCause) -> PublishRefusal {
 }
 
 /// The reason in the event log.
-fn describe(cause: &RefusalCause) -> &dyn Display {
+pub(super) fn describe(cause: &RefusalCause) -> &dyn Display {
     match cause {
         RefusalCause::DeadLetters => &"too many dead letters in a flow",
         RefusalCause::NoLease => &NO_QUORUM,
         RefusalCause::DiskShort => &"the node is low on disk space",
         RefusalCause::NoMemory => &"not enough memory for a retained or delayed message",
         RefusalCause::LogFull => &"too much is waiting for the Raft log or the message store",
+        RefusalCause::Held => &"an earlier message of the site was refused",
         RefusalCause::Quota(quota) => quota,
         RefusalCause::RetainedLimit => &"retained messages are at their limit",
         RefusalCause::SinkFull => &"a matching stream or work queue is full",
@@ -58,6 +60,9 @@ fn describe(cause: &RefusalCause) -> &dyn Display {
 /// connection.
 pub(crate) fn refuse(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
     conn.report_rejection("publish", None, describe(&cause));
+    if ticket.is_some() {
+        site_holds::suspend(conn);
+    }
     answer(conn, ticket, cause);
 }
 
@@ -74,12 +79,14 @@ fn answer(conn: &Arc<Conn>, ticket: Option<AckTicket>, cause: RefusalCause) {
 pub(super) fn refuse_with_successors(conn: &Arc<Conn>, ticket: AckTicket, cause: RefusalCause) {
     conn.report_rejection("publish", None, describe(&cause));
     conn.context().counters.publish_refused(counter(cause));
+    site_holds::suspend(conn);
     conn.acks().refuse_publish(ticket, reason_code(cause));
 }
 
 /// Fails all unanswered publishes of a connection, because this node is cut off. Returns how many there were.
 pub(super) fn fail_pending(conn: &Arc<Conn>) -> usize {
     let cause = RefusalCause::NoLease;
+    site_holds::suspend(conn);
     let publishes = conn.acks().fail_pending(reason_code(cause), NO_QUORUM);
     for _ in 0..publishes {
         conn.context().counters.publish_refused(counter(cause));

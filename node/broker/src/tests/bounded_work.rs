@@ -9,6 +9,7 @@ use super::bench::QUEUE_COMMANDS;
 use super::*;
 use crate::log::APPLY_MS_MAX;
 use crate::pacing::{BYTES_MIN, Cost, PERMITS_MIN, UNCONFIRMED_MAX};
+use crate::publish::Request;
 use crate::publish::turn::TURN_WEIGHT;
 use crate::subscribe::crowds::CrowdReporter;
 
@@ -463,7 +464,16 @@ async fn a_large_message_for_many_costs_its_event_loop_nothing_and_keeps_its_ord
     let mut camera = bench.client(A, "camera", 0).await;
     let payload = format!("picture {}", "x".repeat(40_000));
     let publication = session::testing::publication("all", payload.as_bytes(), Q0, 0);
-    assert_eq!(bench.broker(A).publisher.route(&camera.conn, &publication, None, 0), 0);
+    assert_eq!(
+        bench.broker(A).publisher.route(Request {
+            conn: &camera.conn,
+            publication: &publication,
+            ticket: None,
+            packet_id: 0,
+            link: None
+        }),
+        0
+    );
     camera.publish("all", "caption", Q1);
     assert_eq!(camera.wait(1).await, ["PUBACK 1 00"]);
     let got = crowd[0].wait(2).await;
@@ -571,7 +581,13 @@ async fn a_held_publish_pays_for_listing_its_recipients_and_a_retained_one_lists
     client.retain("first", "x", Q0);
     let work = [false, true].map(|retain| {
         let publication = mqtt::Publication { retain, ..session::testing::publication("all", b"x", Q0, 0) };
-        bench.broker(A).publisher.route(&client.conn, &publication, None, 0)
+        bench.broker(A).publisher.route(Request {
+            conn: &client.conn,
+            publication: &publication,
+            ticket: None,
+            packet_id: 0,
+            link: None,
+        })
     });
     assert_eq!(work, [GROUPS, 0]);
 }

@@ -3,6 +3,7 @@
 //! continues.
 
 use super::*;
+use crate::publish::Request;
 
 /// B is silent for too long and is declared down. Then it continues, and applies that. Fails if `carry_out`
 /// ignores B's own `NodeDown`.
@@ -89,7 +90,15 @@ async fn publishes_read_in_one_epoch_are_not_published_in_the_next() {
             expires_at_ms: 0,
             publisher: "publisher",
         };
-        session::batch_writes(|| bench.broker(B).publisher.route(&conn, &rest, None, 1));
+        session::batch_writes(|| {
+            bench.broker(B).publisher.route(Request {
+                conn: &conn,
+                publication: &rest,
+                ticket: None,
+                packet_id: 1,
+                link: None,
+            })
+        });
         bench.settle().await;
         assert!(subscriber.take().is_empty(), "{path}");
     }

@@ -58,8 +58,11 @@ impl QueuedDeliveries<'_> {
                     out.falls_behind(conn.context().service.monotonic_ms());
                     return index;
                 };
-                let outgoing =
-                    Outgoing { dup: item.dup, ..Outgoing::of(&delivery, packet_id_of(item.seq), payload) };
+                let outgoing = Outgoing {
+                    dup: item.dup,
+                    queued: Some(item),
+                    ..Outgoing::of(&delivery, packet_id_of(item.seq), payload)
+                };
                 if item.received {
                     out.sending().window.push(item.seq, Awaits::Comp, None);
                     Sender::new(conn, out).append_pubrel(packet_id_of(item.seq), ReasonCode::Success);

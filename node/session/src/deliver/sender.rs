@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use accounting::Priority;
 use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, encode};
+use site_link::{Annotation, Frame as _, Notice};
+use state::QueuedDelivery;
 
 use super::aliases::Aliases;
 use super::copies::Names;
@@ -30,12 +32,14 @@ pub(super) struct Outgoing<'a> {
     pub dup: bool,
     pub packet_id: u16,
     pub payload: Payload<'a>,
+    /// Set for a delivery from the replicated queue.
+    pub queued: Option<&'a QueuedDelivery>,
 }
 
 impl<'a> Outgoing<'a> {
     pub fn of(delivery: &Delivery<'a>, packet_id: u16, payload: Payload<'a>) -> Self {
         let &Delivery { publication, qos, retain, subscription_ids, .. } = delivery;
-        Self { publication, subscription_ids, qos, retain, dup: false, packet_id, payload }
+        Self { publication, subscription_ids, qos, retain, dup: false, packet_id, payload, queued: None }
     }
 
     fn event(&self) -> Event<'_> {
@@ -289,6 +293,20 @@ fn left_s(left_ms: u64) -> u32 {
     u32::try_from(nearest).unwrap_or(u32::MAX).max(u32::from(left_ms > 0))
 }
 
+/// Tells a site how to recognize a redelivery of the next PUBLISH, and when that expires.
+#[cold]
+fn annotate(out: &mut Outbound, outgoing: &Outgoing<'_>) {
+    let annotation = Annotation {
+        packet_id: outgoing.packet_id,
+        queued: outgoing.queued.map(|queued| (queued.seq, queued.received_ms)),
+        deadline_ms: outgoing.publication.expires_at_ms,
+        is_upgraded: outgoing.retain && outgoing.qos > outgoing.publication.qos,
+    };
+    if annotation != Annotation::default() {
+        Notice::Delivery(annotation).write_packet(out.publish_buffer(outgoing.retain));
+    }
+}
+
 /// Appends a PUBLISH. Returns false and appends nothing if the packet exceeds the client's Maximum Packet
 /// Size [MQTT-3.1.2-24] or the limit of MQTT.
 fn append_publish(
@@ -326,6 +344,9 @@ fn append_publish(
         if !is_new || !fits(&publish) {
             return false;
         }
+    }
+    if conn.is_link() {
+        annotate(out, outgoing);
     }
     let encoded = match outgoing.payload {
         Payload::Copied => copies.encode(out.publish_buffer(outgoing.retain), &publish, names),

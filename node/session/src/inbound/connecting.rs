@@ -129,6 +129,7 @@ impl Inbound {
                 expiry_s: will.expiry_s,
                 delay_s: will.delay_s,
             }),
+            user_properties: connect.user_properties,
             waited,
         };
         self.phase = Phase::Waiting;

@@ -285,7 +285,7 @@ fn held_publishes_are_charged_and_pause_reading_when_memory_is_short() {
     let h = clients(1, false).remove(0);
     let mut order = PublishOrder::default();
     let message = publication("t", &vec![b'x'; LARGE], QoS::AtMostOnce, 0).to_message();
-    order.hold(Held { message, ticket: None, packet_id: 0, epoch: 1 });
+    order.hold(Held { message, ticket: None, packet_id: 0, epoch: 1, link: None });
     h.conn.backpressure().update(&mut order);
     assert!(buffered(&h) > LARGE as u64 && !order.blocks_reading());
     let _all = exhaust(&h, Category::Inbound);

@@ -12,6 +12,7 @@ pub(crate) mod presubscribe;
 pub(crate) mod publish;
 pub(crate) mod seen;
 pub(crate) mod shared;
+pub(crate) mod sites;
 pub(crate) mod streams;
 pub(crate) mod subscribe;
 mod suspension;

@@ -23,18 +23,24 @@ pub(crate) use self::admission::precheck;
 use self::destinations::Destinations;
 use self::fan_out::FanOut;
 use super::shared::Reach;
+use super::sites::SiteHandler;
 use crate::context::Context;
 use crate::queues::Queues;
 use crate::retained::{Retained, retained_owner};
 use crate::routing::Routing;
 use crate::sessions::Sessions;
-use crate::{Cluster, Delayed, Effect, Outcome, Publish, Refusal, RefusalCause, Resource, RoutingView};
+use crate::{
+    Cluster, Delayed, Effect, LinkedPublish, Outcome, Publish, Refusal, RefusalCause, Resource, RoutingView,
+};
 
 /// Where a message comes from, which decides whether it can be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A publisher that waits for the outcome.
     Refusable,
+    /// As `Refusable`, but its link recognizes retries, so sinks need not record its ID. They still look it up: the site
+    /// may have sent the message before an upgrade.
+    Site,
     /// A publisher that cannot be told of a refusal: the message is at QoS 0, or may have been acknowledged.
     Publisher,
     /// A will or a presence event: there is no publisher to refuse.
@@ -53,7 +59,7 @@ pub(crate) struct PublishHandler<'a> {
 impl PublishHandler<'_> {
     /// `Command::Publish`.
     pub(crate) fn apply(&mut self, publish: &Publish) -> Outcome {
-        let Publish { message, exactly_once, or_refuse, fence, skipped, user, run: _ } = publish;
+        let Publish { message, exactly_once, or_refuse, fence, skipped, user, run: _, link } = publish;
         if let Some(fence) = *fence
             && self.sessions.get(message.publisher()).is_none_or(|claimed| claimed.incarnation() != fence)
         {
@@ -63,7 +69,11 @@ impl PublishHandler<'_> {
         if let Some(void) = self.sessions.void_publish(message.publisher(), exactly_once) {
             return void;
         }
-        let source = if *or_refuse { Source::Refusable } else { Source::Publisher };
+        let source = match link.as_deref() {
+            _ if !or_refuse => Source::Publisher,
+            Some(LinkedPublish::Up { is_relayed: false, .. }) => Source::Site,
+            _ => Source::Refusable,
+        };
         let reach = match self.try_publish(message, user.as_ref(), skipped, source) {
             Ok(reach) => reach,
             Err(refusal) => return self.refuse(refusal),
@@ -140,11 +150,12 @@ impl PublishHandler<'_> {
         let destinations = Destinations::new(matches, view, message.borrow(), user, skipped);
 
         // 2. Admit.
-        if source == Source::Refusable {
+        if matches!(source, Source::Refusable | Source::Site) {
             Admission { view, queues, cx, message: message.borrow(), user }.check(&destinations, None)?;
         }
 
         // 3. Commit.
+        let first_effect = cx.effects.len();
         let Destinations { matches, sinks, demands } = &destinations;
         if message.retain {
             retain(&mut routing.retained, message, user, cluster, cx);
@@ -186,6 +197,10 @@ impl PublishHandler<'_> {
 
         reach.queued += self.append_to_sinks(message, &sinks, source);
         self.queues.feeds.commit(message, self.cluster, &mut self.cx.effects);
+        if message.retain && message.qos == QoS::AtMostOnce && self.routing.sites.clients().len() > 0 {
+            let Self { cluster, routing, sessions, queues, cx } = self;
+            SiteHandler { cluster, routing, sessions, queues, cx }.forward_retained(message, first_effect);
+        }
         Ok(reach)
     }
 }

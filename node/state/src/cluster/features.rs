@@ -337,6 +337,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// Sites can [link](crate::Sites) to this cluster, and its own bridges record the positions that they receive.
+    pub fn has_site_links(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A publish can bypass [all streams and work queues](crate::Sink::ALL_DECLARED).
     pub fn can_skip_sinks(&self) -> bool {
         self.feature_level >= V0_4

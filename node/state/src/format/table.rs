@@ -19,7 +19,7 @@ use crate::sessions::snapshot::ClaimItem;
 use crate::sharing::GroupCursor;
 use crate::{
     ApiKey, Ban, Change, Claim, Command, Delayed, DelayedChange, Flow, FlowCommand, Place, Publish, Quotas,
-    Release, Report, Stream, StreamCommand, TenantConfig, UserGroup, WorkCommand, release,
+    Release, Report, Site, Stream, StreamCommand, TenantConfig, UserGroup, WorkCommand, release,
 };
 
 commands! {
@@ -50,6 +50,7 @@ commands! {
         2 => skipped since V0_1_THIRD,
         3 => user since V0_2,
         4 => run since V0_4,
+        5 => link since V0_4,
     });
     [10] since V0_1_FIRST: Forget { client, incarnation, packet_id };
     [11] since V0_1_FIRST: Progress { client, incarnation, steps };
@@ -163,6 +164,7 @@ commands! {
     [58] since V0_3: PurgeSession { client };
     [59] since V0_4: Credit(limits);
     [60] since V0_4: Identity(command);
+    [61] since V0_4: Site(command);
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.
@@ -225,6 +227,7 @@ fields! {
     RetainedItem {
         1 => owner since V0_2,
     }
+    Site {}
     Stream {
         1 => holes since V0_2,
         2 => options since V0_2,
@@ -245,5 +248,6 @@ fields! {
         5 => queue.options since V0_2,
         6 => schedule since V0_2,
         7 => queue.placement since V0_4,
+        8 => queue.received since V0_4,
     }
 }

@@ -123,6 +123,7 @@ impl State {
             | Command::Advance(_)
             | Command::Append { .. }
             | Command::Births(_)
+            | Command::Site(_)
             | Command::Usage(_)
             | Command::OverShare(_)
             | Command::Discard(_) => Growth::Bounded,

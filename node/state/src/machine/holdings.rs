@@ -59,6 +59,8 @@ impl State {
             streams,
             work_queues,
             dedup: _,
+            // A site registers again when it connects.
+            sites: _,
             routes: _,
             index: _,
             quota: _,

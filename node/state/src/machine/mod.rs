@@ -22,6 +22,7 @@ use crate::apply::presubscribe::follow_groups;
 use crate::apply::publish::PublishHandler;
 use crate::apply::seen::Seen;
 use crate::apply::shared::Dispatcher;
+use crate::apply::sites::SiteHandler;
 use crate::apply::streams::StreamHandler;
 use crate::apply::subscribe::SubscriptionHandler;
 use crate::apply::usage::UsageHandler;
@@ -35,7 +36,7 @@ use crate::routing::Routing;
 use crate::sessions::Sessions;
 use crate::{
     Change, Cluster, Command, DateReport, DelayedMessages, Effect, LogIndex, Outcome, Pack, PackError,
-    QueueMemory, Unchanged,
+    Publish, QueueMemory, Unchanged,
 };
 
 /// Everything the cluster agrees on.
@@ -70,6 +71,7 @@ impl State {
         placeholder.cluster = self.cluster.clone();
         placeholder.routing.streams = self.routing.streams.clone();
         placeholder.routing.work_queues = self.routing.work_queues.clone();
+        placeholder.routing.sites = self.routing.sites.clone();
         placeholder.sessions.last_incarnation = self.sessions.last_incarnation;
         placeholder.queues.feeds.counters = self.queues.feeds.counters;
         placeholder.queues.feeds.erasures = self.queues.feeds.erasures;
@@ -176,11 +178,14 @@ impl State {
         if run.is_some_and(|run| self.cluster.refused_runs.contains(run)) {
             return Outcome::Stale;
         }
-        let outcome = match self.growth(command) {
-            Growth::None | Growth::Exempt | Growth::Bounded | Growth::Subscriptions => {
-                self.execute(command, cx)
+        let outcome = match command {
+            Command::Publish(publish @ Publish { link: Some(link), .. }) => {
+                let intercepted = self.site_handler(cx).intercept(publish, **link);
+                let outcome = intercepted.unwrap_or_else(|| self.admit_and_execute(command, cx));
+                self.site_handler(cx).record(&publish.message, **link, &outcome);
+                outcome
             }
-            Growth::Checked(demand) => self.execute_if_admitted(command, demand, cx),
+            _ => self.admit_and_execute(command, cx),
         };
         if let Some(run) = run
             && matches!(outcome, Outcome::Refused(_))
@@ -189,6 +194,16 @@ impl State {
             self.cluster.refused_runs.insert(run);
         }
         outcome
+    }
+
+    #[inline]
+    fn admit_and_execute(&mut self, command: &Command, cx: &mut Context) -> Outcome {
+        match self.growth(command) {
+            Growth::None | Growth::Exempt | Growth::Bounded | Growth::Subscriptions => {
+                self.execute(command, cx)
+            }
+            Growth::Checked(demand) => self.execute_if_admitted(command, demand, cx),
+        }
     }
 
     #[inline(never)]
@@ -361,6 +376,7 @@ impl State {
                 return WorkHandler { cluster, routing, feeds: &mut self.queues.feeds, cx }.apply(command);
             }
             Command::Flow(command) => return self.flow_handler(cx).apply(command),
+            Command::Site(command) => return self.site_handler(cx).apply(command),
             Command::Archive(command) => cluster.archive.apply(command, cx.index),
             Command::Identity(command) => cluster.change_identity(cx.origin, *command),
             Command::Append { sink, messages, expected_offset } => {
@@ -475,6 +491,11 @@ impl State {
     fn flow_handler<'a>(&'a mut self, cx: &'a mut Context) -> FlowHandler<'a> {
         let Self { cluster, routing, sessions, queues, .. } = self;
         FlowHandler { cluster, routing, sessions, queues, cx }
+    }
+
+    fn site_handler<'a>(&'a mut self, cx: &'a mut Context) -> SiteHandler<'a> {
+        let Self { cluster, routing, sessions, queues, .. } = self;
+        SiteHandler { cluster, routing, sessions, queues, cx }
     }
 
     fn birth_handler<'a>(&'a mut self, cx: &'a mut Context) -> BirthHandler<'a> {

@@ -110,6 +110,15 @@ impl State {
         queue.is_some_and(|queue| self.cluster.is_out_of_disk(queue.feed))
     }
 
+    pub fn sites(&self) -> &crate::Sites {
+        &self.routing.sites
+    }
+
+    /// The scopes within which a site's message must keep its order.
+    pub fn order_scopes(&self, message: &mqtt::Message) -> Vec<site_link::Scope> {
+        self.routing.order_scopes(message)
+    }
+
     /// The counters of the stream or work queue with this feed.
     pub fn dedup_totals(&self, feed: FeedId) -> DedupTotals {
         self.routing.dedup.totals(feed)

@@ -81,6 +81,7 @@ impl State {
         } = self;
         let Routing {
             usage,
+            sites,
             // Items.
             retained: _,
             streams: _,
@@ -121,6 +122,7 @@ impl State {
         settings.forget_tenant(tenant, at_ms);
         births.remove_owner(&[tenant::PREFIX, tenant.name()].concat());
         usage.queued.remove_if(is_own);
+        sites.remove_tenant(tenant.name());
         publish_rates.retain(|_, rates| {
             for (scope, by_name) in QuotaScope::ALL.into_iter().zip(&mut Arc::make_mut(rates).0) {
                 by_name.retain(|name, _| !is_own(QuotaKey { scope, name }));

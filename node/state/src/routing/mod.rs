@@ -39,6 +39,7 @@ pub(crate) struct Routing {
     pub streams: Streams,
     pub work_queues: WorkQueues,
     pub dedup: Dedup,
+    pub sites: crate::Sites,
     /// The sum of [`Self::group_bytes_of`] over all shared subscriptions.
     pub group_bytes: usize,
     pub usage: self::usage::BacklogUsage,
@@ -137,6 +138,7 @@ impl Routing {
             + group_bytes
             + of_groups
             + self.dedup.heap_bytes()
+            + self.sites.heap_bytes()
             + self.usage.heap_bytes()
             + work_queues.heap_bytes()
     }

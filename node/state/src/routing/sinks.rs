@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use accounting::Owner;
+use mqtt::Message;
 use mqtt::tenant::split_name;
 use serde::{Deserialize, Serialize};
+use site_link::{Scope, stable_hash};
 
 use super::Routing;
 use crate::{CONSUMER_PREFIX, Cluster, ConsumerId, flow_of_queue};
@@ -82,6 +84,19 @@ impl Routing {
                     }
             }),
         }
+    }
+
+    /// The scopes of a message: its topic, and its key in each ordered work queue.
+    pub(crate) fn order_scopes(&self, message: &Message) -> Vec<Scope> {
+        let scope = |queue: &str, key: &str| {
+            let hash = stable_hash([queue.as_bytes(), b"\0", key.as_bytes()]);
+            (hash ^ (hash >> 32)) as Scope
+        };
+        let keys = self.index.search(message.topic()).sinks().into_iter().filter_map(|sink| {
+            let Sink::Queue(name) = sink else { return None };
+            Some(scope(&name, &self.work_queues.get(&name)?.options.order_by?.of(&name, message)))
+        });
+        keys.chain([scope("", message.topic())]).collect()
     }
 
     pub(crate) fn is_closed(&self, sink: &Sink, cluster: &Cluster) -> bool {

@@ -20,6 +20,7 @@ impl State {
             streams,
             work_queues,
             dedup,
+            sites,
             usage,
             index: _,
             quota: _,
@@ -42,6 +43,7 @@ impl State {
             places: self.sessions.places.clone(),
             work_queues: work_queues.clone(),
             dedup: dedup.freeze(),
+            sites: sites.clone(),
             clean_subscriptions: self.sessions.clean_subscriptions().clone(),
             queued_bytes: usage.queued.clone(),
         })

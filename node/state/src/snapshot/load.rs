@@ -100,6 +100,7 @@ impl Loader {
             Item::WorkQueue(name, queue) => self.work_queue(name, *queue),
             Item::QueueKeys(name, keys) => self.queue_keys(name, keys)?,
             Item::DedupSink(feed, sink) => routing.dedup.restore_sink(feed, sink),
+            Item::Site(key, site) => routing.sites.insert(key, site),
             Item::DedupId(id) => routing.dedup.restore_id(id),
         }
         Ok(())

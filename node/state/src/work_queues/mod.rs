@@ -243,7 +243,9 @@ impl WorkQueues {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.iter().map(|(_, queue)| queue.keys.heap_bytes()).sum()
+        let positions =
+            |queue: &WorkQueue| queue.received.as_ref().map_or(0, |received| received.heap_bytes());
+        self.iter().map(|(_, queue)| queue.keys.heap_bytes() + positions(queue)).sum()
     }
 
     pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut WorkQueue> {

@@ -62,6 +62,9 @@ pub struct WorkQueue {
     /// Only for a flow's queue.
     #[serde(skip)]
     pub placement: Option<Box<FlowPlacement>>,
+    /// The latest messages that a bridge's inbound flow has published.
+    #[serde(skip)]
+    pub(crate) received: Option<Arc<crate::sites::positions::Positions>>,
     #[serde(skip)]
     pub ids: IdRanges,
     /// All are after `next`.
@@ -89,6 +92,7 @@ impl WorkQueue {
             totals: JobTotals::default(),
             flow: FlowState::default(),
             placement: None,
+            received: None,
             ids: IdRanges::default(),
             holes: Holes::default(),
             tail: Size::default(),

@@ -33,7 +33,7 @@ impl PublishHandler<'_> {
             if let Some(key) = key
                 && routing.dedup.contains(key, cluster)
             {
-                routing.dedup.count_duplicate(key);
+                routing.dedup.count_duplicate(sink, key);
                 taken += 1;
                 continue;
             }
@@ -53,7 +53,9 @@ impl PublishHandler<'_> {
                 continue;
             }
             taken += 1;
-            if let Some(key) = key {
+            if let Some(key) = key
+                && source != Source::Site
+            {
                 routing.dedup.record(sink, key, cluster);
             }
             push(sink, message, routing, &mut queues.feeds, cluster, &mut cx.effects);

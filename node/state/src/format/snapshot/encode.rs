@@ -49,6 +49,7 @@ pub(crate) struct Parts {
     pub places: Places,
     pub work_queues: WorkQueues,
     pub dedup: FrozenDedup,
+    pub sites: crate::Sites,
     pub clean_subscriptions: CowMap<u32>,
     pub queued_bytes: QueuedBytes,
 }
@@ -67,6 +68,7 @@ impl Parts {
             self.encode_consumers(&mut out)?;
             self.encode_settings(&mut out)?;
             self.encode_sinks(&mut out)?;
+            out.items(kind::SITE, self.sites.iter())?;
             self.encode_rest(&mut out)?;
             out.item(kind::GLOBALS, (), &self.globals())?;
         }

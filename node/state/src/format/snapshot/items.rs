@@ -72,6 +72,7 @@ pub(crate) mod kind {
     pub const GLOBALS: u8 = 34;
     pub const TENANT_RULES: u8 = 35;
     pub const PREVIOUS_CREDENTIALS: u8 = 36;
+    pub const SITE: u8 = 37;
     /// The number of preceding items, which reveals a missing record. The same in all format versions.
     pub const END: u8 = 255;
 }
@@ -118,6 +119,7 @@ pub(crate) enum Item<'a> {
     QueueKeys(&'a str, Vec<(JobId, KeyHash)>),
     DedupSink(FeedId, TrackedSink),
     DedupId(RecordedId),
+    Site(crate::SiteKey, crate::Site),
     BirthHistory(&'a str, History),
     Globals(Box<Globals>),
 }
@@ -160,6 +162,7 @@ impl<'a> Item<'a> {
             kind::QUEUE_KEYS => Self::QueueKeys(input.body()?, input.plain()?),
             kind::DEDUP_SINK => Self::DedupSink(input.body()?, input.extensible()?),
             kind::DEDUP_ID => Self::DedupId(input.extensible()?),
+            kind::SITE => Self::Site(input.body()?, input.extensible()?),
             kind::BIRTH_HISTORY => Self::BirthHistory(input.body()?, input.extensible()?),
             kind::GLOBALS => Self::Globals(Box::new(input.extensible()?)),
             other => return Err(unknown_kind(other)),

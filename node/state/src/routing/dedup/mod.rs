@@ -99,18 +99,20 @@ impl Dedup {
         at_ms.is_some_and(|at_ms| is_within(Some(key.window_ms), at_ms, cluster))
     }
 
-    pub(crate) fn count_duplicate(&mut self, key: Key) {
-        if let Some(tracked) = self.sinks.get_mut(&key.feed) {
-            tracked.totals.duplicates += 1;
-        }
+    pub(crate) fn count_duplicate(&mut self, sink: &Sink, key: Key) {
+        self.tracked(sink, key.feed).totals.duplicates += 1;
+    }
+
+    fn tracked(&mut self, sink: &Sink, feed: FeedId) -> &mut TrackedSink {
+        let untracked =
+            || TrackedSink { sink: sink.clone(), window_ms: None, totals: DedupTotals::default() };
+        self.sinks.entry(feed).or_insert_with(untracked)
     }
 
     /// Records the ID of a message that `sink` has taken.
     pub(crate) fn record(&mut self, sink: &Sink, key: Key, cluster: &Cluster) {
         let Key { feed, window_ms, id: ScopedId { owner, legacy_owner, digest } } = key;
-        let untracked =
-            || TrackedSink { sink: sink.clone(), window_ms: None, totals: DedupTotals::default() };
-        self.sinks.entry(feed).or_insert_with(untracked).window_ms = Some(window_ms);
+        self.tracked(sink, feed).window_ms = Some(window_ms);
         expire(&mut self.table, feed, Some(window_ms), cluster, REMOVED_PER_PUBLISH);
         if legacy_owner != owner {
             self.table.remove_from(Partition { feed, owner: legacy_owner }, digest);

@@ -1,0 +1,183 @@
+//! What the two ends tell each other. Frames are postcard; a reader ignores trailing bytes, so a later release can append fields.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use mqtt::{Publication, PublishOut, QoS, ReasonCode, UserProperties, Version, encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The user property of CONNECT and CONNACK that negotiates a link. An incompatible protocol takes another name.
+const HANDSHAKE_PROPERTY: &str = "rookery-link";
+/// The topic of requests and notices. It is reserved, so no client can forge a notice.
+pub const CONTROL_TOPIC: &str = "$SYS/link";
+/// The center's acknowledgement of a message that expired in transit.
+pub const EXPIRED: ReasonCode = ReasonCode::ImplementationSpecificError;
+
+/// The peer has violated the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Malformed;
+
+/// The identity of a message across retries, restarts and restores of its sender.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// A random number that changes whenever the sender's history may have forked.
+    pub sequence: u64,
+    pub index: u64,
+}
+
+/// The hash of a topic, or of a key of an ordered work queue. Messages that share a scope keep their order.
+pub type Scope = u32;
+
+/// The flow of a bridge that a connection serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    Up,
+    Urgent,
+    /// The inbound flow, or a connection with a fixed client ID, which both directions may share.
+    Down,
+}
+
+/// A site's part of the handshake, in CONNECT.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    pub site: String,
+    pub role: Role,
+    /// The ID by which other brokers know the site's cluster.
+    pub cluster: String,
+    /// A random number that outlives reconnects but not the process, and so distinguishes a site from its clone.
+    pub instance: u64,
+    /// A digest of the inbound flow's filters.
+    pub filters: u64,
+    /// The site may take over the session of the cluster that it replaces.
+    pub may_adopt: bool,
+    /// Another instance has defended this session, so the site asks for its own.
+    pub yields: bool,
+}
+
+/// The center's part of the handshake, in CONNACK.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accept {
+    pub clock_ms: u64,
+    /// The public key with which the center will seal this site's messages.
+    pub delegate: Vec<u8>,
+    /// This connection has displaced that of another instance, which may still be alive.
+    pub is_contested: bool,
+}
+
+/// The holds that a site no longer needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Release {
+    Scopes(Vec<Scope>),
+    All,
+}
+
+impl Release {
+    pub const NOTHING: Self = Self::Scopes(Vec::new());
+}
+
+/// A control frame from the site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// The site's signature of [`Accept::delegate`].
+    Certificate(Vec<u8>),
+    /// Attaches the connection, and serves as its heartbeat. The site publishes nothing until [`Notice::Synced`].
+    Sync(Release),
+    /// The position and the time that the following messages are relative to.
+    Base { position: Position, time_ms: u64 },
+}
+
+/// A control frame from the center.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Notice {
+    /// The filters of the session that the ACL permits. Precedes `Synced` whenever they have changed.
+    Subscriptions(Vec<String>),
+    Synced {
+        clock_ms: u64,
+    },
+    /// Precedes the refusal of a publish: the center refuses everything in these scopes, except for later retries.
+    Held {
+        packet_id: u16,
+        scopes: Vec<Scope>,
+        reason: String,
+    },
+    /// Precedes a delivery that is queued or expires.
+    Delivery(Annotation),
+}
+
+/// What MQTT cannot say about a delivery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Annotation {
+    pub packet_id: u16,
+    /// The position in the session's queue, and when the message was queued. Both are the same in a redelivery.
+    pub queued: Option<(u64, u64)>,
+    /// The expiry by the center's clock; 0: none.
+    pub deadline_ms: u64,
+    /// The message is a retained one at QoS 0, which the link carries at QoS 1.
+    pub is_upgraded: bool,
+}
+
+/// The encodings of a frame.
+pub trait Frame: Serialize + DeserializeOwned {
+    fn to_bytes(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("every member has a known length")
+    }
+
+    /// # Errors
+    /// The bytes do not begin with such a frame.
+    fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
+        postcard::from_bytes(bytes).map_err(|_| Malformed)
+    }
+
+    fn to_text(&self) -> String {
+        BASE64.encode(self.to_bytes())
+    }
+
+    /// # Errors
+    /// The text does not begin with such a frame.
+    fn from_text(text: &str) -> Result<Self, Malformed> {
+        Self::from_bytes(&BASE64.decode(text).map_err(|_| Malformed)?)
+    }
+
+    /// Appends the user property of a CONNECT or CONNACK.
+    fn write_handshake(&self, properties: &mut Vec<u8>) {
+        // A handshake has only short members.
+        let _ = encode::user_property(properties, HANDSHAKE_PROPERTY, &self.to_text());
+    }
+
+    /// `None`: the peer speaks plain MQTT.
+    fn from_handshake(properties: UserProperties<'_>) -> Option<Self> {
+        let (_, text) = properties.iter().find(|(name, _)| *name == HANDSHAKE_PROPERTY)?;
+        Self::from_text(text).ok()
+    }
+
+    /// Appends a PUBLISH to [`CONTROL_TOPIC`].
+    fn write_packet(&self, out: &mut Vec<u8>) {
+        let message = Publication {
+            topic: CONTROL_TOPIC,
+            payload: &self.to_bytes(),
+            properties: &[],
+            qos: QoS::AtMostOnce,
+            retain: false,
+            expires_at_ms: 0,
+            publisher: "",
+        };
+        // Frames are far below the size limit of MQTT.
+        let _ = encode::publish(out, &PublishOut::new(Version::V5, &message));
+    }
+}
+
+impl Frame for Offer {}
+impl Frame for Accept {}
+impl Frame for Request {}
+impl Frame for Notice {}
+
+impl Offer {
+    /// Whether the names are fit for topics, seals and the replicated state.
+    pub fn is_valid(&self) -> bool {
+        let is_name = |text: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+            (1..=64).contains(&text.len()) && text.bytes().all(is_allowed)
+        };
+        is_name(&self.site) && is_name(&self.cluster)
+    }
+}
