@@ -139,7 +139,7 @@ async fn run_dead(command: DeadCommand, format: Format) -> Result<(), Failure> {
     }
 }
 
-fn path(name: &str) -> String {
+pub(crate) fn path(name: &str) -> String {
     format!("{QUEUES}/{}", escape(name))
 }
 
