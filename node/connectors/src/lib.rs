@@ -54,7 +54,7 @@ pub use batching::Batching;
 pub use context::{Context, Reach, Secrets};
 pub use dial::dial;
 pub use options::{BadTarget, Options};
-pub use provenance::{HOPS_MAX, Provenance};
+pub use provenance::{HOPS_MAX, Provenance, authentication_tag};
 pub use report::{Outage, Outcome, Report};
 pub use seal::{Content, Sealer};
 pub use sources::{Loss, NAMES, Record, Source, SourceError, source};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use ::mqtt::bridge::{ORIGIN_ID, ORIGIN_TIME, user_property};
 use ::mqtt::{Properties, Property, encode};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use crate::FLOW_HOPS;
 use crate::mqtt::form::{HOPS, cluster_of};
@@ -35,12 +37,15 @@ impl Provenance {
 
     /// For a message of a client, which may be a bridge.
     pub fn of_client(sealer: Option<&Sealer>, content: Content<'_>, properties: &[u8]) -> Self {
-        let is_mark = |property: Property<'_>| matches!(property, Property::UserProperty(HOPS, _));
         let mut provenance = Self::of_remote_broker(sealer, content, properties);
-        if !Properties::new(properties).any(is_mark) {
+        let Some(last) = marks(properties).last() else {
             provenance.unverified_hops = 0;
-        }
-        provenance
+            return provenance;
+        };
+        // A bridge would have added a mark behind that of the arrival here, so a local subscriber has copied them.
+        let is_copied =
+            sealer.is_some_and(|sealer| cluster_of(last) == &*sealer.cluster && last != &*sealer.cluster);
+        if is_copied { provenance.derived() } else { provenance }
     }
 
     /// For a message that a source has received. A cluster's marks are removed if its seal is for other content, and
@@ -69,7 +74,7 @@ impl Provenance {
             _ => !is_count(property),
         });
         let unverified_hops = count(properties, FLOW_HOPS).unwrap_or(0).min(HOPS_MAX);
-        Self { hops: 0, unverified_hops, properties: kept }
+        Self { hops: 0, unverified_hops, properties: kept }.without_inherited_origin()
     }
 
     /// Whether this cluster's bridges have sealed the message, or those that it was made from, at least `limit` times.
@@ -78,6 +83,33 @@ impl Provenance {
     pub fn has_passed_bridges(&self, sealer: &Sealer, limit: u32) -> bool {
         Seal::last(&self.properties, &sealer.cluster)
             .is_some_and(|seal| seal.count >= limit && seal.is_signed_by(&sealer.public_key))
+    }
+
+    /// Whether the message has crossed a bridge.
+    pub fn is_bridged(&self) -> bool {
+        marks(&self.properties).next().is_some()
+    }
+
+    /// The provenance of a new message made from this one, which has been nowhere yet. The seals stay, because their
+    /// counts end a loop of derived messages.
+    #[must_use]
+    pub fn derived(&self) -> Self {
+        let properties =
+            retain(&self.properties, |property| !matches!(property, Property::UserProperty(HOPS, _)));
+        Self { properties, ..*self }
+    }
+
+    /// Removes the origin that a derived message has inherited, so that a bridge gives it its own. Such a message has
+    /// seals but no marks.
+    #[must_use]
+    pub fn without_inherited_origin(mut self) -> Self {
+        let has = |name| user_property(&self.properties, name).is_some();
+        if has(ORIGIN_ID) && has(SEAL) && !self.is_bridged() {
+            self.properties = retain(&self.properties, |property| {
+                !matches!(property, Property::UserProperty(ORIGIN_ID | ORIGIN_TIME, _))
+            });
+        }
+        self
     }
 
     /// For a new message about this one, such as its dead letter: only what ends loops is kept.
@@ -106,6 +138,21 @@ impl Provenance {
         }
         properties
     }
+}
+
+/// Sixteen hex digits that only this cluster can compute for `text`.
+pub fn authentication_tag(sealer: &Sealer, text: &str) -> String {
+    // Ed25519 is deterministic. No topic contains NUL, so no message ever carries this seal.
+    let seal = sealer.seal(Content { topic: "\0", payload: text.as_bytes() }, &[]);
+    let tag = digest(&SHA256, &seal).as_ref().iter().take(8).fold(0, |tag, byte| tag << 8 | u64::from(*byte));
+    format!("{tag:016x}")
+}
+
+fn marks(properties: &[u8]) -> impl Iterator<Item = &str> {
+    Properties::new(properties).filter_map(|property| match property {
+        Property::UserProperty(HOPS, mark) => Some(mark),
+        _ => None,
+    })
 }
 
 fn is_count(property: &Property<'_>) -> bool {
@@ -146,15 +193,10 @@ mod tests {
         wire
     }
 
-    fn is_marked(provenance: &Provenance) -> bool {
-        Properties::new(&provenance.properties)
-            .any(|property| matches!(property, Property::UserProperty(HOPS, _)))
-    }
-
     #[test]
     fn a_mark_needs_an_authentic_seal_for_the_same_content() {
         let here = sealer("a", "secret");
-        let marks = wire(&[(HOPS, "a"), (HOPS, "a<00ff")]);
+        let marks = wire(&[(HOPS, "a<00ff"), (HOPS, "a")]);
         let (sealed, forged) = (here.seal(CONTENT, &marks), sealer("a", "guess").seal(CONTENT, &marks));
         for (properties, content, expected) in [
             (&sealed, CONTENT, (true, true)),
@@ -166,7 +208,7 @@ mod tests {
         ] {
             let provenance = Provenance::of_client(Some(&here), content, properties);
             assert_eq!(
-                (is_marked(&provenance), provenance.has_passed_bridges(&here, 1)),
+                (provenance.is_bridged(), provenance.has_passed_bridges(&here, 1)),
                 expected,
                 "{content:?}"
             );
@@ -176,7 +218,7 @@ mod tests {
     #[test]
     fn an_unsealed_mark_of_another_cluster_stays() {
         let here = sealer("a", "secret");
-        assert!(is_marked(&Provenance::of_client(Some(&here), CONTENT, &wire(&[(HOPS, "b")]))));
+        assert!(Provenance::of_client(Some(&here), CONTENT, &wire(&[(HOPS, "b")])).is_bridged());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::{Batching, Connector, Item, NAMES, Target};
+use connectors::{Batching, Connector, Item, NAMES, Target, TopicLevels};
 use mqtt::{Tenant, topic};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -12,6 +12,7 @@ use state::QueueOptions;
 
 use super::inflow::Inlet;
 use super::row_id::Numbering;
+use super::site::is_mqtt;
 use super::tenancy::{external_name, mount, split_name};
 use super::{QueuePolicy, Republish, backlog_report};
 
@@ -185,6 +186,8 @@ pub struct Checked {
     pub(crate) status_target: Option<Box<dyn Connector>>,
     /// The parts of the target that are templates, to check what a row would expand to.
     pub(crate) templates: Vec<Template>,
+    /// Renders topics and payloads as its MQTT target does.
+    pub(crate) remote_form: Option<Republish>,
 }
 
 impl Checked {
@@ -220,6 +223,16 @@ impl Checked {
     /// Whether the target can send a message back, hop count included.
     pub(crate) fn can_loop(&self) -> bool {
         self.connector().is_none_or(Connector::carries_hop_count)
+    }
+
+    /// Whether a row becomes a new message, as opposed to forwarding the one with this `payload`.
+    pub(crate) fn derives(&self, item: &Item, payload: &[u8]) -> bool {
+        match &self.destination {
+            Destination::Topic(republish) => !republish.is_foreign || republish.derives(item, payload),
+            Destination::Outside(_) => {
+                self.remote_form.as_ref().is_some_and(|form| form.derives(item, payload))
+            }
+        }
     }
 
     pub(crate) fn seals_messages(&self) -> bool {
@@ -378,9 +391,11 @@ impl Definition {
             parts.filter_map(|text| Template::parse(text).ok()).filter(Template::has_columns).collect();
         let dead_letters = mount(tenant.as_ref(), &dead_letters);
         Ok(Checked {
+            remote_form: self.remote_form(&template),
             status_target: backlog_report::target(self, name)?,
             honors_expiry: self.expiry,
             queue_policy: QueuePolicy {
+                mirrors_retained: matches!(&destination, Destination::Outside(target) if target.mirrors_retained()),
                 drops_oldest: self.when_full == Some(FullQueuePolicy::DropOldest),
                 dedup_window_ms: self.dedup_window_ms,
             },
@@ -392,6 +407,17 @@ impl Definition {
             dead_letters,
             templates,
         })
+    }
+
+    fn remote_form(&self, template: &impl Fn(&str, &str) -> Result<Template, BadFlow>) -> Option<Republish> {
+        if !is_mqtt(&self.to) {
+            return None;
+        }
+        let mut options = self.with.clone();
+        let topic = options.remove("topic").unwrap_or_default();
+        options.retain(|name, _| ["prefix", "payload", TopicLevels::OPTION].contains(&name.as_str()));
+        let is_foreign = true;
+        Republish::take(&topic, &options, is_foreign, template).ok()
     }
 
     /// What the flow reads in another system; `None`: its messages are those of this cluster.

@@ -22,6 +22,7 @@ mod plan;
 mod publish;
 mod queue;
 mod republish;
+mod responses;
 mod row_id;
 mod runs;
 mod schemas;
@@ -36,6 +37,7 @@ mod tenancy;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod worker;
 mod worker_queue;
 

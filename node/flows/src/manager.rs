@@ -155,6 +155,7 @@ impl Flows {
         let sorter = thread::Builder::new().name("flows".to_owned()).spawn(move || sorter.run())?;
         let flows = Arc::new(Self {
             around: Surroundings {
+                topology: Arc::default(),
                 schemas: ArcSwap::default(),
                 births: parts.cluster.births(),
                 is_drill: parts.cluster.is_drill(),
@@ -349,6 +350,10 @@ impl Flows {
             changes.map(|(name, stored)| (stored.map(|stored| plan(&name, stored)), name)).collect()
         })
         .await;
+        // Before any flow starts, so that its first message finds the other direction of its bridge.
+        for (plan, name) in &plans {
+            self.around.topology.set(name, plan.as_ref().and_then(|(_, plan)| plan.route.clone()));
+        }
         leaving.retain(|_, queue| !queue.is_gone());
         let (mut takers, mut unread) = (Vec::new(), Vec::new());
         for (plan, name) in plans {

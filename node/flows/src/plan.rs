@@ -14,6 +14,7 @@ use sql::{Statement, Value};
 use super::definition::filters;
 use super::inflow::Inlet;
 use super::tenancy::{localize, split_name};
+use super::topology::{Route, Topology};
 use super::{
     Arrival, BirthStore, CLIENT_PREFIX, Checked, Definition, Guarantee, Routing, SchemaRegistry, Waiting,
 };
@@ -30,6 +31,7 @@ pub(crate) struct Surroundings {
     pub secrets: Secrets,
     pub reach: Reach,
     pub files: Option<PathBuf>,
+    pub topology: Arc<Topology>,
     pub schemas: ArcSwap<SchemaRegistry>,
     pub births: Option<Arc<dyn BirthStore>>,
 }
@@ -45,6 +47,8 @@ pub(crate) struct Plan {
     pub checksum: u32,
     /// Set if the statement decodes Sparkplug.
     pub births: Option<Arc<dyn BirthStore>>,
+    pub route: Option<Route>,
+    pub topology: Arc<Topology>,
     work: Work,
     /// Why the flow is paused although its definition is not: a schema or a message type is missing.
     unbound: Option<String>,
@@ -75,6 +79,7 @@ impl Plan {
     pub fn read(name: &str, text: &str, tenant_generation: u64, around: &Surroundings) -> Self {
         let flow = name.into();
         let Surroundings {
+            topology,
             schemas,
             births,
             node,
@@ -115,7 +120,8 @@ impl Plan {
                 definition.paused |= unbound.is_some();
                 let statement = checked.statement.clone();
                 let births = births.clone().filter(|_| statement.decodes_sparkplug());
-                let plan = Self { births, ..Self::new(&definition, checked, context) };
+                let plan =
+                    Self { births, topology: topology.clone(), ..Self::new(&definition, checked, context) };
                 Self { checksum: schemas.extend_checksum(plan.checksum, &statement), unbound, ..plan }
             }
             Err(error) => {
@@ -129,6 +135,8 @@ impl Plan {
                     inlet: None,
                     context,
                     checksum: 0,
+                    route: None,
+                    topology: topology.clone(),
                     births: None,
                     work: Work::Wait { why, statement },
                     unbound: None,
@@ -141,6 +149,7 @@ impl Plan {
         let inlet = definition.inlet(&checked.statement);
         let guarantee = inlet.is_none().then(|| checked.guarantee(definition));
         let tenant = checked.tenant.clone();
+        let route = Route::of_flow(&context.flow, definition, &checked);
         let work = if definition.paused { Work::Pause(checked) } else { Work::Send(checked) };
         Self {
             guarantee,
@@ -150,6 +159,8 @@ impl Plan {
             checksum: crc32c::crc32c(definition.sql.as_bytes()),
             births: None,
             unbound: None,
+            route,
+            topology: Arc::default(),
             work,
         }
     }

@@ -3,7 +3,7 @@
 use crate::tenancy::split_name;
 use crate::{Definition, Guarantee};
 
-fn is_mqtt(url: &str) -> bool {
+pub(crate) fn is_mqtt(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| matches!(scheme, "mqtt" | "mqtts" | "ws" | "wss"))
 }
 

@@ -61,6 +61,8 @@ pub struct Routing {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueuePolicy {
     pub drops_oldest: bool,
+    /// The target keeps retained messages, so the last one of each topic must reach it.
+    pub mirrors_retained: bool,
     pub dedup_window_ms: Option<u64>,
 }
 

@@ -40,6 +40,7 @@ pub(super) fn plan(target: &Arc<Target>, change: impl FnOnce(&mut Definition, &m
         honors_expiry: false,
         status_target: None,
         templates: Vec::new(),
+        remote_form: None,
     };
     let mut definition = Definition::default();
     change(&mut definition, &mut checked);

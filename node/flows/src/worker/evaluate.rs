@@ -13,9 +13,10 @@ use util::env;
 use super::Failure;
 use crate::plan::Plan;
 use crate::publish::TOO_MANY_HOPS;
+use crate::responses::{BAD_TAG, Misaddressed, ResponseRouter};
 use crate::row_id::Numbering;
 use crate::sparkplug::Candidates;
-use crate::{Checked, Waiting};
+use crate::{Arrival, Checked, Waiting};
 
 /// Estimated memory of an expensive evaluation per byte of its message, which is mostly the parsed payload.
 const EVALUATION_BYTES_PER_BYTE: usize = 8;
@@ -172,6 +173,34 @@ fn has_exhausted_seal(plan: &Plan, checked: &Checked, provenance: &Provenance) -
     sealer.is_some_and(|sealer| provenance.has_passed_bridges(sealer, limit))
 }
 
+/// Gives the rows their properties. Only those that forward the message keep its path.
+fn pass_on<'a>(
+    provenance: Provenance,
+    checked: &Checked,
+    arrival: &Arrival,
+    items: impl Iterator<Item = &'a mut Item>,
+) {
+    // Within the cluster, a message that is made from a reading may still tell when the site received that.
+    let keeps_origin = arrival.event.is_none() && !checked.seals_messages();
+    let finish = |provenance: Provenance| {
+        if keeps_origin { provenance } else { provenance.without_inherited_origin() }.into_next_hop()
+    };
+    let derived: Option<Arc<[u8]>> = provenance.is_bridged().then(|| finish(provenance.derived()).into());
+    let forwarded = finish(provenance);
+    if derived.is_none() && *forwarded == *arrival.message.properties() {
+        return;
+    }
+    let forwarded: Arc<[u8]> = forwarded.into();
+    for item in items {
+        item.properties = match &derived {
+            Some(derived) if arrival.event.is_some() || checked.derives(item, arrival.message.payload()) => {
+                derived.clone()
+            }
+            _ => forwarded.clone(),
+        };
+    }
+}
+
 fn evaluate(
     plan: &Plan,
     checked: &Checked,
@@ -217,10 +246,13 @@ fn evaluate(
                 Evaluated::Looping
             });
         }
-        let properties = provenance.into_next_hop();
-        if *properties != *arrival.message.properties() {
-            let properties: Arc<[u8]> = properties.into();
-            items.iter_mut().flatten().for_each(|item| item.properties = properties.clone());
+        pass_on(provenance, checked, arrival, items.iter_mut().flatten());
+    }
+    if let Some(router) = ResponseRouter::new(plan) {
+        match items.iter_mut().flatten().try_for_each(|item| router.translate(item)) {
+            Ok(()) => {}
+            Err(Misaddressed::OtherSite) => return Some(Evaluated::Unmatched),
+            Err(Misaddressed::BadTag) => return Some(Evaluated::Failed(BAD_TAG.to_owned())),
         }
     }
     // The rows share one copy of these.
