@@ -1,12 +1,14 @@
 //! What a site bridge does without the center's cooperation, and therefore with any MQTT broker.
 
+use std::collections::BTreeMap;
+
 use cluster_tests::backlog::connect;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::cluster::cli::{self, run_json};
-use cluster_tests::mqtt::{Client, Options, Props};
+use cluster_tests::mqtt::{Client, Options, Prop, Props, Publish, prop};
 use cluster_tests::wait::eventually;
 
-use crate::flows::{ARRIVES, Secrets, flow};
+use crate::flows::{ARRIVES, Secrets, flow, status};
 use crate::streams::{get, subscriber};
 
 #[track_caller]
@@ -26,7 +28,7 @@ fn next(client: &mut Client) -> String {
 
 #[track_caller]
 fn retain(client: &mut Client, topic: &str, payload: &str) {
-    assert!(client.publish_with(topic, payload, 1, true, Props::default()).expect("PUBACK") < 0x80);
+    assert!(client.retain(topic, payload, 1).expect("PUBACK") < 0x80);
 }
 
 struct Pair {
@@ -37,13 +39,22 @@ struct Pair {
 
 impl Pair {
     fn start() -> Self {
+        Self::start_with("")
+    }
+
+    /// `config` continues the section `flows`.
+    fn start_with(config: &str) -> Self {
         let secrets = Secrets::new();
-        let [site, center] = [(); 2].map(|()| Cluster::start_with(1, &secrets.config()));
+        let [site, center] = [(); 2].map(|()| Cluster::start_with(1, &(secrets.config() + config)));
         Self { site, center, secrets }
     }
 
     fn bridge(&self, flags: &str) {
         run(&self.site, &format!("bridge add s mqtt://{} {flags}", self.center.mqtt(1)));
+    }
+
+    fn count(&self, flow: &str, counter: &str) -> u64 {
+        status(self.site.api(1), flow)[counter].as_u64().expect("a counter")
     }
 
     fn has_subscription(&self, filter: &str) -> bool {
@@ -124,4 +135,152 @@ fn retained_values_are_fetched_after_a_restore_but_not_after_a_restart() {
     assert_eq!(said.code, Some(0), "{said:?}");
     restored.node(1).wait_ready();
     assert_eq!(next(&mut listen(&restored, "device", "cmd/limit")), "5");
+}
+
+const BOTH_WAYS: &str = "--up plant/# --prefix s/ --when-full refuse --down cmd/#";
+
+fn republish(cluster: &Cluster, name: &str, sql: &str, topic: &str) {
+    flow(cluster.api(1), &["add", name, sql, "--to", &format!("topic:{topic}")]);
+}
+
+fn origin_id(message: &Publish) -> Option<&str> {
+    message.props.user().into_iter().find(|(name, _)| *name == "rookery-origin-id").map(|(_, id)| id)
+}
+
+#[test]
+fn messages_derived_from_bridged_ones_cross_the_bridge_with_their_own_origin() {
+    let pair = Pair::start();
+    pair.bridge(BOTH_WAYS);
+    pair.wait_for_commands();
+    republish(&pair.center, "control", r#"SELECT payload FROM "s/plant/in/valve""#, "cmd/valve");
+    republish(&pair.site, "audit", r#"SELECT topic FROM "cmd/valve""#, "plant/audit");
+    republish(&pair.site, "copy", r#"SELECT payload FROM "cmd/valve""#, "plant/copy/valve");
+    let delivered = r#"SELECT payload FROM "$events/message_delivered" WHERE topic = 'cmd/valve'"#;
+    republish(&pair.site, "receipt", delivered, "plant/receipt/valve");
+    let center = format!("mqtt://{}", pair.center.mqtt(1));
+    let direct = ["add", "direct", r#"SELECT topic FROM "cmd/valve""#, "--to", &center];
+    flow(
+        pair.site.api(1),
+        &[&direct[..], &["--with", "topic=s/plant/direct", "--with", "origin=true"]].concat(),
+    );
+    let mut backend = listen(&pair.center, "backend", "s/plant/#");
+    let mut device = listen(&pair.site, "device", "cmd/valve");
+    device.publish("plant/in/valve", "open", 1).expect("PUBACK");
+    let command = device.recv(ARRIVES).expect("the command");
+    assert_eq!(origin_id(&command), None);
+    device.publish_with("plant/state/valve", "open", 1, false, command.props).expect("PUBACK");
+    let mut origins = BTreeMap::new();
+    for _ in 0..6 {
+        let message = backend.recv(ARRIVES).unwrap_or_else(|error| panic!("{error} after {origins:?}"));
+        assert_eq!(origins.insert(origin_id(&message).expect("an ID").to_owned(), message.topic), None);
+    }
+}
+
+#[test]
+fn a_loop_of_derived_messages_ends_at_the_hop_limit() {
+    let pair = Pair::start();
+    pair.bridge(BOTH_WAYS);
+    pair.wait_for_commands();
+    republish(&pair.center, "there", r#"SELECT payload FROM "s/plant/x""#, "cmd/x");
+    republish(&pair.site, "back", r#"SELECT payload FROM "cmd/x""#, "plant/x");
+    connect(pair.site.mqtt(1), &Options::v5("device")).publish("plant/x", "x", 1).expect("PUBACK");
+    eventually("the loop is reported", ARRIVES, || {
+        (pair.count("s-up", "failed") + pair.count("s-down", "failed") == 1).then_some(())
+    });
+    assert!(pair.count("s-up", "sent") <= 8);
+}
+
+/// Sends a request, answers it, and returns the Response Topic that the responder saw.
+fn round_trip(requester: &mut Client, responder: &mut Client, topic: &str, reply_to: &str) -> String {
+    requester.subscribe(&[(reply_to, 1)]).expect("SUBACK");
+    let props = Props::default().with(prop::RESPONSE_TOPIC, Prop::Str(reply_to.into()));
+    requester.publish_with(topic, "request", 1, false, props).expect("PUBACK");
+    let request = responder.recv(ARRIVES).expect("the request");
+    let seen = request.props.text(prop::RESPONSE_TOPIC).expect("a Response Topic");
+    responder.publish(seen, "response", 1).expect("PUBACK");
+    assert_eq!(requester.recv(ARRIVES).expect("the response").topic, reply_to);
+    seen.to_owned()
+}
+
+#[test]
+fn responses_reach_the_requester_through_a_prefix() {
+    let pair = Pair::start();
+    pair.bridge(BOTH_WAYS);
+    pair.wait_for_commands();
+    // Stands in for a second site that shares the filter.
+    run(&pair.site, &format!("bridge add other mqtt://{} --down cmd/$reply/#", pair.center.mqtt(1)));
+    eventually("it subscribes", ARRIVES, || pair.has_subscription("cmd/$reply/#").then_some(()));
+    let mut backend = listen(&pair.center, "backend", "s/plant/ask");
+    let mut device = listen(&pair.site, "device", "cmd/ask");
+    assert_eq!(round_trip(&mut backend, &mut device, "cmd/ask", "s/plant/reply/1"), "plant/reply/1");
+    assert_eq!(round_trip(&mut device, &mut backend, "plant/ask", "cmd/reply"), "cmd/reply");
+    round_trip(&mut device, &mut backend, "plant/ask", "plant/reply/2");
+    let address = round_trip(&mut device, &mut backend, "plant/ask", "inbox/3");
+
+    backend.publish(&address.replace("inbox/3", "plc/stop"), "misdirected", 1).expect("PUBACK");
+    eventually("it is refused", ARRIVES, || (pair.count("s-down", "dead_letters") == 1).then_some(()));
+    eventually("the other bridge has read all", ARRIVES, || {
+        (pair.count("other-down", "received") == 3).then_some(())
+    });
+    assert_eq!(pair.count("other-down", "matched"), 0);
+}
+
+#[test]
+fn urgent_filters_are_added_to_a_bridge_and_overtake_its_backlog() {
+    let pair = Pair::start();
+    let flags = format!("{BOTH_WAYS} --with client_id=box");
+    pair.bridge(&flags);
+    for _ in 0..2 {
+        pair.bridge(&format!("{flags} --urgent plant/alarm/# --urgent plant/o'clock"));
+    }
+    let mut backend = listen(&pair.center, "backend", "s/plant/#");
+    let mut device = connect(pair.site.mqtt(1), &Options::v5("device"));
+    run(&pair.site, "flow pause s-up");
+    for name in ["first", "alarm/fire", "o'clock", "last"] {
+        device.publish(&format!("plant/{name}"), name, 1).expect("PUBACK");
+    }
+    assert_eq!(backend.texts(2, ARRIVES).expect("the urgent ones"), ["alarm/fire", "o'clock"]);
+    run(&pair.site, "flow resume s-up");
+    assert_eq!(backend.texts(2, ARRIVES).expect("the backlog"), ["first", "last"]);
+}
+
+#[test]
+fn two_flows_that_drop_their_oldest_refuse_no_burst_on_a_small_disk() {
+    let pair = Pair::start_with("[limits]\nmax_backlog_bytes = 16777216\n");
+    pair.bridge("--up plant/# --urgent plant/0 --when-full drop-oldest");
+    run(&pair.site, "flow pause s-up");
+    run(&pair.site, "flow pause s-urgent");
+    let mut camera = connect(pair.site.mqtt(1), &Options::v5("camera"));
+    for number in 0..200 {
+        assert_eq!(camera.publish(&format!("plant/{}", number % 2), vec![0; 200_000], 1).expect("PUBACK"), 0);
+    }
+    for name in ["s-up", "s-urgent"] {
+        eventually("each has its share, and has counted the rest", ARRIVES, || {
+            let waiting = pair.count(name, "waiting");
+            ((20..35).contains(&waiting) && waiting + pair.count(name, "dropped") == 100).then_some(())
+        });
+    }
+}
+
+#[test]
+fn retained_changes_outlast_a_burst_that_overflows_the_buffer() {
+    let pair = Pair::start_with("buffer_bytes = 1048576\n");
+    pair.bridge("--up plant/# --when-full drop-oldest");
+    let mut backend = listen(&pair.center, "backend", "plant/state/#");
+    let mut device = connect(pair.site.mqtt(1), &Options::v5("device"));
+    run(&pair.site, "flow pause s-up");
+    for (name, value) in [("set", "old"), ("deleted", "old"), ("set", "new"), ("deleted", "")] {
+        retain(&mut device, &format!("plant/state/{name}"), value);
+    }
+    for _ in 0..40 {
+        assert_eq!(device.publish("plant/camera", vec![0; 200_000], 1).expect("PUBACK"), 0);
+    }
+    eventually("the queue is trimmed", ARRIVES, || {
+        (pair.count("s-up", "waiting") == 5 && pair.count("s-up", "dropped") == 39).then_some(())
+    });
+    device.publish("plant/state/end", "the end", 1).expect("PUBACK");
+    run(&pair.site, "flow resume s-up");
+    let mut texts = backend.texts(3, ARRIVES).expect("the last change of each topic");
+    texts.sort();
+    assert_eq!(texts, ["", "new", "the end"]);
 }

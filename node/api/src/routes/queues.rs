@@ -70,7 +70,7 @@ fn info(member: &Member, name: &str, queue: &WorkQueue) -> QueueInfo {
         backoff_ms: config.backoff_ms,
         prefetch: config.prefetch,
         max_messages: config.max_messages,
-        max_bytes: config.max_bytes,
+        max_bytes: config.max_bytes.filter(|max| *max < u64::MAX || flow_of_queue(name).is_none()),
         order_by: queue.options.order_by.map(|key| key.to_string()),
         explicit_ack: queue.options.explicit_ack,
         dedup_window_ms: queue.options.dedup_window_ms,

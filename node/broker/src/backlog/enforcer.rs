@@ -1,5 +1,6 @@
 //! Enforces the disk budget. It has a task of its own, so it never waits for repair, collection or expiry.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(super) struct BudgetSignals {
     pub evicted: Notify,
     /// The live bytes that the last complete collection found, and the state that it was for.
     pub measured: Mutex<Option<(Fingerprint, u64)>>,
+    /// See [`Backlogs::set_self_trimming`].
+    self_trimming: Mutex<BTreeSet<FeedId>>,
 }
 
 impl BudgetSignals {
@@ -44,6 +47,13 @@ impl BudgetSignals {
             self.wake_at_bytes.store(u64::MAX, Ordering::Relaxed);
             self.grown.notify_one();
         }
+    }
+}
+
+impl Backlogs {
+    /// Names the queues that keep to the budget by dropping their oldest messages. Only the hard limit refuses those.
+    pub fn set_self_trimming(&self, feeds: BTreeSet<FeedId>) {
+        *self.budget_signals.self_trimming.lock() = feeds;
     }
 }
 
@@ -118,9 +128,16 @@ impl Enforcer {
             (frozen, self.budget(&state, Fingerprint::of(&state, &backlogs.node)))
         };
         let sampler = Sampler(backlogs.store.clone());
-        let enforcement = env::blocking(move || budget.enforce(&frozen, &sampler)).await;
+        let mut enforcement = env::blocking(move || budget.enforce(&frozen, &sampler)).await;
         let busy = env::now().saturating_duration_since(began);
         self.next_round = env::now() + (busy * PAUSE_FACTOR).min(PAUSE_MAX);
+        for feed in &*backlogs.budget_signals.self_trimming.lock() {
+            enforcement.over_share.feeds.remove(feed);
+            enforcement.over_share.closed.remove(feed);
+        }
+        if enforcement.over_share.is_empty() {
+            enforcement.refused = None;
+        }
         self.report(&enforcement, budget.bytes);
         let Enforcement { cuts, over_share, .. } = enforcement;
         let is_announced = self.announce(over_share).await;

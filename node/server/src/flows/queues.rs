@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use accounting::Owner;
 use broker::{Broker, CONSUMER_PREFIX, ChangeFailed};
-use flows::{Amount, Arrival, Backlog, BirthStore, Claim, Cluster, Contention, Routing, WorkerQueue};
-use futures::future::{BoxFuture, join_all};
+use flows::{
+    Amount, Arrival, Backlog, BirthStore, Claim, Cluster, Contention, QueuePolicy, Routing, WorkerQueue,
+};
+use futures::future::{BoxFuture, join, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
+use state::release::V0_4;
 use state::shared::{key_of, key_of_node};
 use state::{
     Epoch, FlowAction, FlowCommand, FlowLetter, FlowPlacement, NodeId, State, Unchanged, flow_queue,
@@ -29,7 +32,7 @@ use super::trim;
 
 /// How often the routes are checked until all have moved from sessions to queues.
 const MIGRATION_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a node looks for flows whose queues or dead letters are at their limit.
+/// How often a node looks for flows whose dead letters are at their limit.
 const LIMIT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn client_of(flow: &str) -> Arc<str> {
@@ -117,16 +120,15 @@ impl Queues {
 
     /// Keeps up to date which publishers this node refuses, and trims the queues that drop their oldest. Never returns.
     pub async fn enforce_limits(self) {
+        join(self.watch_dead_letters(), trim::run(&self, self.0.max_bytes)).await;
+    }
+
+    async fn watch_dead_letters(&self) {
         loop {
             let flows: Vec<_> = self.0.routings.lock().keys().cloned().collect();
             self.0.overflow.retain(|flow| flows.binary_search(flow).is_ok());
             for flow in flows {
                 self.0.overflow.update(&flow).await;
-                if let Some(flow_id) = self.id_if_drops_oldest(&flow)
-                    && self.is_reader(&flow)
-                {
-                    trim::drop_oldest(&self.0.broker, &flow, flow_id).await;
-                }
                 tokio::task::coop::consume_budget().await;
             }
             tokio::time::sleep(LIMIT_POLL_INTERVAL).await;
@@ -139,22 +141,31 @@ impl Queues {
         let outdated = all.filter_map(|(flow, Routing { flow_id, filters, policy, .. })| {
             let state = self.0.broker.state();
             let dedup_window_ms = policy.dedup_window_ms.filter(|_| state.cluster().has_bridges());
-            // Only the limit that a migration leaves: nodes may be configured with different ones.
+            // A trimmed queue has no limit here, so that a burst is not refused. Older releases could not trim it.
+            let is_unlimited = policy.drops_oldest && state.cluster().feature_level() >= V0_4;
+            let max_bytes = if is_unlimited { u64::MAX } else { self.0.max_bytes };
+            // Limits are not compared: nodes may be configured with different ones.
             let differs = |queue: &state::WorkQueue| {
-                queue.config.max_bytes == Some(u64::MAX) || queue.options.dedup_window_ms != dedup_window_ms
+                (queue.config.max_bytes == Some(u64::MAX)) != is_unlimited
+                    || queue.options.dedup_window_ms != dedup_window_ms
             };
             let is_outdated = has_flow(&state, &flow, flow_id)
                 && (!is_routed(&state, &flow, &filters)
                     || state.work_queues().get(&flow_queue(&flow)).is_some_and(differs));
-            let route = FlowCommand::new(flow, flow_id, self.0.max_bytes, FlowAction::Route { filters });
+            let route = FlowCommand::new(flow, flow_id, max_bytes, FlowAction::Route { filters });
             is_outdated.then_some(FlowCommand { dedup_window_ms, ..route })
         });
         outdated.filter(|command| self.is_reader(&command.flow)).collect()
     }
 
-    fn id_if_drops_oldest(&self, flow: &str) -> Option<u64> {
+    /// The ID and policy of each flow that drops its oldest messages.
+    pub(super) fn dropping_flows(&self) -> BTreeMap<Arc<str>, (u64, QueuePolicy)> {
+        if !self.0.broker.state().cluster().has_bridges() {
+            return BTreeMap::new();
+        }
         let routings = self.0.routings.lock();
-        routings.get(flow).filter(|routing| routing.policy.drops_oldest).map(|routing| routing.flow_id)
+        let dropping = routings.iter().filter(|(_, routing)| routing.policy.drops_oldest);
+        dropping.map(|(flow, routing)| (flow.clone(), (routing.flow_id, routing.policy))).collect()
     }
 
     fn has_subscribed_sessions(&self) -> bool {

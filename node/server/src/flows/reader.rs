@@ -194,8 +194,7 @@ impl Cursor {
             let (at, at_ms) = (record.target(self.feed)?.at, record.date_ms());
             self.open.push_back(at + Size::of(record.message.size_bytes()));
             self.next = at.messages + 1;
-            // Messages that an older release has queued have no salt, and rely on the timestamp when positions repeat.
-            let id = Id { node: key_of(client) ^ ids.salt(at.messages), epoch: at_ms, index: at.messages };
+            let id = message_id(client, ids, at.messages, at_ms);
             let message = record.message.clone();
             // A birth position shows as a property of dead letters, so there is none unless a flow needs it.
             Some(if tracks_births {
@@ -206,6 +205,11 @@ impl Cursor {
         });
         messages.collect()
     }
+}
+
+/// Messages that an older release has queued have no salt, and rely on the timestamp when positions repeat.
+pub(super) fn message_id(client: &str, ids: &IdRanges, position: u64, at_ms: u64) -> Id {
+    Id { node: key_of(client) ^ ids.salt(position), epoch: at_ms, index: position }
 }
 
 /// Reads the first `max` of `positions`. The read runs whether or not the result is polled.
