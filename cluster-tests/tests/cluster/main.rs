@@ -115,6 +115,7 @@ mod sessions;
 mod shared;
 mod shared_logins;
 mod site_bridge;
+mod site_link;
 mod site_plain;
 mod sparkplug_apps;
 mod stale_api;

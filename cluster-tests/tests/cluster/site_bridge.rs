@@ -22,16 +22,16 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 const PER_LIFE: usize = 100;
 
 #[track_caller]
-fn run(api: SocketAddr, command: &str, input: &str) {
+pub fn run(api: SocketAddr, command: &str, input: &str) {
     let said = run_json(api, &command.split(' ').collect::<Vec<_>>(), input);
     assert_eq!(said.code, Some(0), "{command}: {said:?}");
 }
 
-fn count(site: &Cluster, counter: &str) -> u64 {
+pub fn count(site: &Cluster, counter: &str) -> u64 {
     status(site.api(1), "s-up")[counter].as_u64().unwrap_or(u64::MAX)
 }
 
-fn drain(site: &Cluster) {
+pub fn drain(site: &Cluster) {
     eventually("the backlog drains", ARRIVES, || (count(site, "waiting") == 0).then_some(()));
 }
 

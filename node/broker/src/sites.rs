@@ -10,7 +10,7 @@ use session::{AckTicket, Cause, Conn, ConnectRequest, LinkPhase, Reason, SiteLin
 use site_link::seal::{Content, Sealer};
 use site_link::{
     Accept, CONTROL_TOPIC, Context, Decoded, Decoder, EXPIRED, Frame as _, Malformed, Notice, Offer, Origin,
-    Release, Request, report_topic, stable_hash,
+    Position, Release, Request, report_topic, stable_hash,
 };
 use state::{Command, DropReason, LinkedPublish, Outcome, SessionChoice, SiteCommand, SiteKey, SiteSync};
 
@@ -21,6 +21,11 @@ use crate::node::clients::requester_of;
 
 /// A longer list of subscriptions is not announced.
 const SUBSCRIPTIONS_MAX_BYTES: usize = 32 << 10;
+/// A site that is less far behind has sent the duplicates before it could read a notice.
+const RECEIVED_AHEAD_MIN: u64 = 1_000;
+const RECEIVED_RANGES_MAX: usize = 2_048;
+/// Bounds the notices that a connection can ask for.
+const RECEIVED_NOTICES_MAX: usize = 16;
 
 /// A site's message, ready to be published.
 pub(crate) struct SiteMessage {
@@ -116,7 +121,8 @@ impl SiteLinks {
             },
             decoder: Mutex::new(Decoder::new(sealer)),
             phase: Mutex::new(LinkPhase::Suspended),
-            announced: Mutex::default(),
+            announced_filters: Mutex::default(),
+            announced_sequences: Mutex::default(),
             site,
             offer,
             choice,
@@ -185,7 +191,10 @@ impl SiteLinks {
     ) -> Result<(), Malformed> {
         match Request::from_bytes(frame)? {
             Request::Certificate(certificate) => link.decoder.lock().sealer.set_certificate(&certificate),
-            Request::Base { position, time_ms } => link.decoder.lock().rebase(position, time_ms),
+            Request::Base { position, time_ms } => {
+                link.decoder.lock().rebase(position, time_ms);
+                self.announce_received(conn, link, position);
+            }
             Request::Sync(release) => {
                 // One at a time, which bounds what a connection has waiting for the log.
                 if std::mem::replace(&mut *link.phase.lock(), LinkPhase::Syncing) == LinkPhase::Syncing {
@@ -227,6 +236,20 @@ impl SiteLinks {
         );
     }
 
+    /// Spares a restarted or restored site from sending again what this cluster has, once per sequence.
+    fn announce_received(&self, conn: &Arc<Conn>, link: &SiteLink, from: Position) {
+        let mut announced = link.announced_sequences.lock();
+        if announced.len() == RECEIVED_NOTICES_MAX || announced.contains(&from.sequence) {
+            return;
+        }
+        announced.push(from.sequence);
+        drop(announced);
+        let received = self.node.state().sites().received_from(conn.client(), from, RECEIVED_RANGES_MAX);
+        if received.ranges.last().is_some_and(|last| last.end() - from.index >= RECEIVED_AHEAD_MIN) {
+            conn.notify_site(&Notice::Received(received));
+        }
+    }
+
     /// Lets the site notice a filter that it no longer wants or has lost, without polling.
     fn announce_subscriptions(&self, conn: &Arc<Conn>, link: &SiteLink) {
         let subscriptions = self.node.state().sessions().subscriptions(conn.client());
@@ -237,7 +260,7 @@ impl SiteLinks {
             .filter_map(|subscription| Some(conn.namespace().unmount(&subscription.filter)?.into_owned()))
             .collect();
         let digest = stable_hash(filters.iter().flat_map(|filter| [filter.as_bytes(), b"\0"]));
-        let has_changed = link.announced.lock().replace(digest) != Some(digest);
+        let has_changed = link.announced_filters.lock().replace(digest) != Some(digest);
         if has_changed && filters.iter().map(String::len).sum::<usize>() <= SUBSCRIPTIONS_MAX_BYTES {
             conn.notify_site(&Notice::Subscriptions(filters));
         }

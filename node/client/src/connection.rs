@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use mqtt::{
-    ConnAck, Connect, Disconnect, Packet, QoS, ReasonCode, SubOptions, SubscribeFilter, Version,
-    decode_from_server, encode,
+    ConnAck, Connect, Disconnect, Packet, QoS, ReasonCode, SubOptions, SubscribeFilter, UserProperties,
+    Version, decode_from_server, encode,
 };
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
@@ -82,6 +82,7 @@ impl Login {
                 version: self.version,
                 session_present: ack.session_present,
                 limits: Limits::of(&ack, self.version),
+                connack: packet.clone(),
                 ping_after: ping_after(ack.server_keep_alive_s.unwrap_or(self.keep_alive_s)),
                 sent_at: env::now(),
                 awaits_pong: false,
@@ -113,6 +114,7 @@ pub struct Limits {
     pub maximum_packet_size: u32,
     pub maximum_qos: QoS,
     pub retain_available: bool,
+    pub topic_alias_maximum: u16,
 }
 
 impl Limits {
@@ -122,6 +124,7 @@ impl Limits {
             maximum_packet_size: ack.maximum_packet_size.unwrap_or(MAX_PACKET),
             maximum_qos: ack.maximum_qos,
             retain_available: ack.retain_available,
+            topic_alias_maximum: ack.topic_alias_maximum,
         }
     }
 }
@@ -133,6 +136,7 @@ pub struct Connection {
     /// The broker has the session of an earlier connection.
     pub session_present: bool,
     pub limits: Limits,
+    connack: BytesMut,
     ping_after: Duration,
     sent_at: Instant,
     awaits_pong: bool,
@@ -143,6 +147,14 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// The user properties of the CONNACK.
+    pub fn user_properties(&self) -> UserProperties<'_> {
+        match decode_from_server(&self.connack, self.version) {
+            Ok(Packet::ConnAck(ack)) => ack.user_properties,
+            _ => UserProperties::NONE,
+        }
+    }
+
     /// # Errors
     /// The connection breaks.
     pub async fn send(&mut self, packets: &[u8]) -> Result<(), Error> {

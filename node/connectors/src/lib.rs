@@ -57,6 +57,7 @@ pub use options::{BadTarget, Options};
 pub use provenance::{HOPS_MAX, Provenance, authentication_tag};
 pub use report::{Outage, Outcome, Report};
 pub use seal::{Content, Sealer};
+pub use site_link::{Position, Release, Scope};
 pub use sources::{Loss, NAMES, Record, Source, SourceError, source};
 pub use target::Target;
 pub use topic_template::{TopicLevels, TopicTemplate, final_topic};
@@ -85,6 +86,10 @@ pub struct Item {
     pub at_ms: u64,
     /// Set only if the flow honors message expiry.
     pub expires: Option<Instant>,
+    /// The row has come over a site link, which gives a redelivery the same ID.
+    pub is_sequenced: bool,
+    /// The row is being retried after its topic was [held](Outcome::Held). A batch has only such rows, or none.
+    pub is_held: bool,
     pub row: Row,
 }
 
@@ -109,6 +114,9 @@ pub trait Action: Send {
     /// first failure, so that no row overtakes another with its key. The next batch may have any of the rows that are
     /// left, and others. If the future is dropped, the next call begins with a new connection.
     fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report>;
+
+    /// No row is [held](Outcome::Held) in these scopes any more.
+    fn release(&mut self, _release: Release) {}
 
     /// Follows a dropped [`Self::deliver`] of the same rows, as the last call. An action that is still sending them in the
     /// background waits for their outcomes, for a bounded time, so that its successor does not send them again.

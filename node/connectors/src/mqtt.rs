@@ -11,6 +11,8 @@
 //! | `topic_levels` | `one` | or `any`: a column in `topic` may add levels |
 //! | `client_id` | `rookery-FLOW-CLUSTER-${node}` | further lanes add `-2`, `-3` and so on |
 //! | `rate` | unlimited | messages per second and connection |
+//! | `fallback` | none | further addresses of the broker, separated by commas |
+//! | `link` | `true` | whether a site bridge offers a [link](site_link) |
 //! | `alpn` | none | names of protocols that clouds ask for, separated by commas |
 //! | `batch`, `lanes`, `timeout_ms` | 500, 1, 30000 | rows at a time, connections, timeout |
 //!
@@ -19,6 +21,7 @@
 //!
 //! Lanes and sources reach the broker through a [`link::Link`], which they share if they have the same client id.
 
+mod addresses;
 mod batch;
 pub mod broker;
 pub(crate) mod checkpoint;
@@ -33,8 +36,10 @@ mod obsolete;
 mod outbox;
 pub mod reader;
 pub mod session;
+pub mod site;
 #[cfg(test)]
 mod tests;
+mod uplink;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +50,7 @@ use form::{Form, Hops};
 use lane::{Lane, Numbers};
 
 /// Options of all targets; those with TLS have more.
-const KNOWN: [&str; 14] = [
+const KNOWN: [&str; 16] = [
     "topic",
     TopicLevels::OPTION,
     "prefix",
@@ -55,6 +60,8 @@ const KNOWN: [&str; 14] = [
     "origin",
     "client_id",
     "version",
+    "fallback",
+    "link",
     "rate",
     "batch",
     "lanes",

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use site_link::Scope;
+
 /// What became of one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
@@ -19,6 +21,11 @@ pub enum Outcome {
     Failed(String),
     /// Like [`Self::Failed`], but for a request with several rows, any of which may be the cause.
     FailedWithOthers(String),
+    /// The target has no room for it yet. Later rows of its topic, and held rows that share a scope, must not overtake it.
+    /// Only for a connector with one lane. `why` is empty if the cause is an earlier held row.
+    Held { why: String, scopes: Box<[Scope]> },
+    /// It expired on the way to the target.
+    Expired,
 }
 
 /// The target cannot take any row: no connection, no login, or it asks for a pause.
@@ -95,8 +102,11 @@ impl Report {
     /// Every text that may quote the target.
     pub(crate) fn texts(&mut self) -> impl Iterator<Item = &mut String> {
         let rows = self.outcomes.iter_mut().filter_map(|outcome| match outcome {
-            Outcome::Rejected(why) | Outcome::Failed(why) | Outcome::FailedWithOthers(why) => Some(why),
-            Outcome::Pending | Outcome::Delivered | Outcome::Skipped => None,
+            Outcome::Rejected(why)
+            | Outcome::Failed(why)
+            | Outcome::FailedWithOthers(why)
+            | Outcome::Held { why, .. } => Some(why),
+            Outcome::Pending | Outcome::Delivered | Outcome::Skipped | Outcome::Expired => None,
         });
         rows.chain(self.outage.as_mut().map(|outage| &mut outage.why))
     }

@@ -66,6 +66,8 @@ pub struct Waiting {
     pub(crate) delivered: Option<Box<Delivered>>,
     /// It was a dead letter.
     pub(crate) is_redriven: bool,
+    /// See [`connectors::Item::is_sequenced`].
+    pub(crate) is_sequenced: bool,
 }
 
 /// The rows of a message that the target has already, so that a retry or a redrive does not repeat them.
@@ -79,16 +81,23 @@ pub(crate) struct Delivered {
 impl Waiting {
     /// A message whose condition has not been evaluated.
     pub fn unfiltered(id: Id, arrival: Arc<Arrival>) -> Self {
-        Self { id, arrival, is_matched: false, delivered: None, is_redriven: false }
+        Self { id, arrival, is_matched: false, delivered: None, is_redriven: false, is_sequenced: false }
     }
 
     pub(crate) fn matched(id: Id, arrival: Arc<Arrival>) -> Self {
-        Self { id, arrival, is_matched: true, delivered: None, is_redriven: false }
+        Self { id, arrival, is_matched: true, delivered: None, is_redriven: false, is_sequenced: false }
     }
 
     /// A message of the queue on a node, whose id tells whether it was filtered.
     pub(crate) fn local(id: Id, arrival: Arc<Arrival>) -> Self {
-        Self { id, arrival, is_matched: id.index & Id::UNFILTERED == 0, delivered: None, is_redriven: false }
+        Self {
+            id,
+            arrival,
+            is_matched: id.index & Id::UNFILTERED == 0,
+            delivered: None,
+            is_redriven: false,
+            is_sequenced: false,
+        }
     }
 
     pub(crate) fn was_delivered(&self, statement: u32, row: u32) -> bool {

@@ -14,8 +14,9 @@ use crate::plan::Plan;
 use crate::{Amount, BadFlow, Cluster, Definition};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// An unchanged report is repeated, so that its age reveals an outage.
-const HEARTBEAT: Duration = Duration::from_secs(60);
+/// An unchanged report is repeated, so that its age reveals an outage. The next tick after this is at 55 s, just before the
+/// connection would need a heartbeat.
+const HEARTBEAT: Duration = Duration::from_secs(51);
 
 /// A flow's queue in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,11 +72,12 @@ async fn report(flow: &Flow, plan: &Plan, cluster: &dyn Cluster) {
         if last.is_some_and(|(reported, at)| reported == backlog && env::now() < at + HEARTBEAT) {
             continue;
         }
+        let began = env::now();
         let items = [item(backlog, plan.sending().is_none())];
         let report = action.get_or_insert_with(|| target.open(&plan.context)).deliver(&items).await;
         match report.error().or_else(|| Some(report.rejected().next()?.1)) {
             Some(why) => flow.counters.trouble(why),
-            None => last = Some((backlog, env::now())),
+            None => last = Some((backlog, began)),
         }
     }
 }

@@ -283,6 +283,8 @@ impl Checked {
             properties: properties.clone(),
             at_ms: input.at_ms,
             expires: None,
+            is_sequenced: false,
+            is_held: false,
             row,
         };
         let mut key_bytes = 0;

@@ -350,10 +350,10 @@ impl Reader {
         self.amount.bytes += bytes?;
         self.amount.messages += 1;
         let id = id_of(&self.flow.name, &self.server, &record);
-        let Record { topic, key, payload, qos, retain, properties, at_ms, expiry_s, .. } = record;
-        let expires_at_ms = expiry_s.zip(self.clock.as_ref()).map_or(0, |(expiry_s, clock)| {
-            let left_ms = (u64::from(expiry_s) * 1_000).saturating_sub(read_at_ms.saturating_sub(at_ms));
-            clock.clock_ms() + left_ms
+        let Record { topic, key, payload, qos, retain, properties, at_ms, expires, is_sequenced, .. } =
+            record;
+        let expires_at_ms = expires.zip(self.clock.as_ref()).map_or(0, |(at, clock)| {
+            clock.clock_ms() + at.saturating_duration_since(env::now()).as_millis() as u64
         });
         let message = Message {
             // Another system cannot vouch for a sender.
@@ -369,7 +369,7 @@ impl Reader {
         };
         let at_ms = if at_ms == 0 { read_at_ms } else { at_ms };
         let arrival = Arrival { birth_position, ..Arrival::new(at_ms, Arc::new(message)) };
-        Some(Waiting::unfiltered(id, Arc::new(arrival)))
+        Some(Waiting { is_sequenced, ..Waiting::unfiltered(id, Arc::new(arrival)) })
     }
 
     /// Of the records that the worker has, the first `count` are done, and with them what is not for this flow.
@@ -403,8 +403,10 @@ fn id_of(flow: &str, server: &str, record: &Record) -> Id {
         hash.update(part.as_bytes());
         hash.update(&[0]);
     }
-    // A topic that was made anew counts from the start.
-    hash.update(&record.at_ms.to_be_bytes());
+    if !record.is_sequenced {
+        // A topic that was made anew counts from the start.
+        hash.update(&record.at_ms.to_be_bytes());
+    }
     let hash = hash.finish();
     let mut words = hash
         .as_ref()

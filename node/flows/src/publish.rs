@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use connectors::{HOPS_MAX, Item, Provenance, Report, final_topic};
+use connectors::{HOPS_MAX, Item, Position, Provenance, Report, final_topic};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use mqtt::{Message, QoS, tenant};
 use serde_json::json;
@@ -40,14 +40,16 @@ pub trait Publish: Send + Sync {
     /// Publishes a message after those of earlier calls, whichever future is polled first. Completes when a client would
     /// get its acknowledgement.
     fn publish(&self, message: Arc<Message>) -> BoxFuture<'static, Result<(), NotPublished>> {
-        self.publish_in_run(message, None)
+        self.publish_in_run(message, None, None)
     }
 
-    /// As [`Self::publish`]. After a temporary refusal, the rest of the run is refused too.
+    /// As [`Self::publish`]. After a temporary refusal, the rest of the run is refused too. A flow publishes each
+    /// `link_position` once.
     fn publish_in_run(
         &self,
         message: Arc<Message>,
         position: Option<RunPosition>,
+        link_position: Option<Position>,
     ) -> BoxFuture<'static, Result<(), NotPublished>>;
 
     /// Waits until the tenant's rate quota admits a message.
@@ -80,8 +82,18 @@ impl Flow {
         message: Arc<Message>,
         position: Option<RunPosition>,
     ) -> BoxFuture<'static, Result<(), NotPublished>> {
+        self.publish_once(cluster, message, position, None)
+    }
+
+    fn publish_once(
+        &self,
+        cluster: &dyn Publish,
+        message: Arc<Message>,
+        position: Option<RunPosition>,
+        link_position: Option<Position>,
+    ) -> BoxFuture<'static, Result<(), NotPublished>> {
         if cluster.has_flow(&self.name, self.identity) {
-            return cluster.publish_in_run(message, position);
+            return cluster.publish_in_run(message, position, link_position);
         }
         // `Never` would make dead letters of the rows.
         std::future::ready(Err(NotPublished::Later("the flow was removed".to_owned()))).boxed()
@@ -138,7 +150,8 @@ impl Republish {
                     lane => {
                         let position = runs.append(&item.key, lane.clone());
                         let run = position.as_ref().map(|position| position.run);
-                        let published = flow.publish(publish, message, position);
+                        let link_position = item.is_sequenced.then(|| Position::solitary(&item.id));
+                        let published = flow.publish_once(publish, message, position, link_position);
                         sent.push(published.map(move |result| (row, lane, run, result)));
                     }
                 },

@@ -363,6 +363,7 @@ impl Publish for Published {
         &self,
         message: Arc<Message>,
         position: Option<RunPosition>,
+        _: Option<connectors::Position>,
     ) -> BoxFuture<'static, Result<(), NotPublished>> {
         if position.as_ref().is_some_and(RunPosition::follows_refusal) {
             return Box::pin(ready(Err(NotPublished::Later("held back".to_owned()))));

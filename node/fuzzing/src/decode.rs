@@ -1,7 +1,11 @@
 //! Bytes from a client, as single packets and as a connection that arrives in any pieces.
 
+use std::sync::LazyLock;
+
 use mqtt::checks::{self, decode_all};
-use mqtt::{Version, frame_len};
+use mqtt::{ForwardProperties, Version, encode, frame_len};
+use site_link::seal::{Content, Sealer};
+use site_link::{Accept, Decoder, Frame, Notice, Offer, Request};
 
 use super::client::{Transcript, connect_bytes};
 use super::source::chops;
@@ -19,6 +23,27 @@ pub fn decode_v311(input: &[u8]) {
 /// Input: bytes that follow a CONNECT of 5.0.
 pub fn decode_v5(input: &[u8]) {
     target(input, Version::V5);
+    link_frames(input);
+}
+
+/// The same bytes as each frame of a site link, and as the tag and payload of a message on it.
+fn link_frames(input: &[u8]) {
+    fn survives_encoding<F: Frame + PartialEq>(input: &[u8]) -> bool {
+        F::from_bytes(input).ok().is_none_or(|frame| F::from_text(&frame.to_text()) == Ok(frame))
+    }
+    assert!(survives_encoding::<Offer>(input) && survives_encoding::<Accept>(input));
+    assert!(survives_encoding::<Request>(input) && survives_encoding::<Notice>(input));
+
+    static DECODER: LazyLock<Decoder> =
+        LazyLock::new(|| Decoder::new(Sealer::delegate("c".into(), b"", "s", None)));
+    let mut tagged = Vec::new();
+    if let Some((tag, payload)) = input.split_at_checked(12)
+        && encode::user_property(&mut tagged, "", &String::from_utf8_lossy(tag)).is_ok()
+        && ForwardProperties::from_wire(&tagged).is_ok()
+        && let Ok(decoded) = DECODER.decode(Content { topic: "t", payload }, &tagged)
+    {
+        assert!(ForwardProperties::from_wire(&decoded.properties).is_ok());
+    }
 }
 
 fn target(input: &[u8], version: Version) {

@@ -19,7 +19,9 @@ pub struct SiteLink {
     /// No other lock is taken under this one.
     pub phase: Mutex<LinkPhase>,
     /// A digest of the last [`Notice::Subscriptions`].
-    pub announced: Mutex<Option<u64>>,
+    pub announced_filters: Mutex<Option<u64>>,
+    /// The sequences that were considered for a [`Notice::Received`].
+    pub announced_sequences: Mutex<Vec<u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

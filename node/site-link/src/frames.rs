@@ -1,5 +1,7 @@
 //! What the two ends tell each other. Frames are postcard; a reader ignores trailing bytes, so a later release can append fields.
 
+use std::ops::RangeInclusive;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use mqtt::{Publication, PublishOut, QoS, ReasonCode, UserProperties, Version, encode};
@@ -102,6 +104,22 @@ pub enum Notice {
     },
     /// Precedes a delivery that is queued or expires.
     Delivery(Annotation),
+    /// Answers a base that is far behind what the center has, as after a restore.
+    Received(Received),
+}
+
+/// Sorted ranges of one sequence.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Received {
+    pub sequence: u64,
+    pub ranges: Vec<RangeInclusive<u64>>,
+}
+
+impl Received {
+    pub fn contains(&self, Position { sequence, index }: Position) -> bool {
+        let at = self.ranges.partition_point(|range| *range.end() < index);
+        sequence == self.sequence && self.ranges.get(at).is_some_and(|range| range.contains(&index))
+    }
 }
 
 /// What MQTT cannot say about a delivery.

@@ -1,13 +1,14 @@
 //! One lane's rows on their way to a remote broker, and what the broker's answers mean for them.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::mqtt::ReasonCode;
 
 use super::form::Draft;
-use crate::{Outage, Outcome, Report};
+use crate::{Outage, Outcome, Report, Scope};
 
 /// The name of a flow, and the id of one of its rows.
 pub type RowId = (Arc<str>, Arc<str>);
@@ -49,6 +50,20 @@ impl Cause {
     }
 }
 
+/// What the broker has said about a message. Only a link says more than a reason code.
+pub enum Answer {
+    Code(ReasonCode),
+    Held { scopes: Vec<Scope>, reason: String },
+    Expired,
+    Unavailable(ReasonCode),
+}
+
+impl From<ReasonCode> for Answer {
+    fn from(reason: ReasonCode) -> Self {
+        Self::Code(reason)
+    }
+}
+
 pub struct Batch {
     /// The broker's address, for errors.
     place: String,
@@ -60,6 +75,11 @@ pub struct Batch {
     /// Rows that were sent and have no outcome.
     unanswered: usize,
     failed_keys: HashSet<Arc<str>>,
+    held_topics: HashSet<String>,
+    /// The batch is a site bridge's, which takes a denial as final, and holds a topic that is over a quota.
+    pub is_site: bool,
+    /// See [`site_link::Context::attempt`].
+    pub attempt: u32,
     pub report: Report,
 }
 
@@ -73,13 +93,26 @@ impl Batch {
                 *outcome = Outcome::Rejected(fault.clone());
             }
         }
-        Self { place, rows, interval, next: 0, unanswered: 0, failed_keys: HashSet::new(), report }
+        Self {
+            place,
+            rows,
+            interval,
+            next: 0,
+            unanswered: 0,
+            failed_keys: HashSet::new(),
+            held_topics: HashSet::new(),
+            is_site: false,
+            attempt: 0,
+            report,
+        }
     }
 
     /// The next row to send. Rows behind a failed one with the same key stay pending.
     pub fn peek(&mut self) -> Option<&Row> {
         while let Some(row) = self.rows.get(self.next) {
-            if self.report.outcomes[self.next] == Outcome::Pending && !self.failed_keys.contains(&row.key) {
+            let is_blocked =
+                self.failed_keys.contains(&row.key) || self.held_topics.contains(&row.draft.topic);
+            if self.report.outcomes[self.next] == Outcome::Pending && !is_blocked {
                 return Some(row);
             }
             self.next += 1;
@@ -102,24 +135,40 @@ impl Batch {
         self.unanswered == 0 && self.peek().is_none()
     }
 
-    pub fn answered(&mut self, index: usize, reason: ReasonCode) {
+    pub fn answered(&mut self, index: usize, answer: impl Into<Answer>) {
         self.unanswered -= 1;
-        if !reason.is_error() {
-            return self.report.deliver(index..index + 1);
-        }
         let row = &self.rows[index];
-        let remedy = if reason == ReasonCode::NotAuthorized { "; check its ACL" } else { "" };
-        let why =
-            format!("{}: the broker rejected a message to {}: {reason}{remedy}", self.place, row.draft.topic);
-        match Cause::of(reason) {
-            Cause::Message => self.report.reject(index, why),
-            Cause::Broker => {
-                self.next = self.rows.len();
-                self.report.outage = Some(Outage { why, retry_after: None });
+        let refusal = |reason: &dyn Display| {
+            format!("{}: the broker rejected a message to {}: {reason}", self.place, row.draft.topic)
+        };
+        let answer = match answer.into() {
+            Answer::Code(reason @ ReasonCode::QuotaExceeded) if self.is_site => {
+                Answer::Held { scopes: Vec::new(), reason: reason.to_string() }
             }
-            Cause::Unknown => {
-                self.failed_keys.insert(row.key.clone());
-                self.report.fail([index], &why);
+            Answer::Code(reason) if Cause::of(reason) == Cause::Broker => Answer::Unavailable(reason),
+            answer => answer,
+        };
+        match answer {
+            Answer::Code(reason) if !reason.is_error() => self.report.deliver(index..index + 1),
+            Answer::Code(reason) => {
+                let is_denied = reason == ReasonCode::NotAuthorized;
+                let why = refusal(&reason) + if is_denied { "; check its ACL" } else { "" };
+                if Cause::of(reason) == Cause::Message || (is_denied && self.is_site) {
+                    self.report.reject(index, why);
+                } else {
+                    self.failed_keys.insert(row.key.clone());
+                    self.report.fail([index], &why);
+                }
+            }
+            Answer::Held { scopes, reason } => {
+                self.held_topics.insert(row.draft.topic.clone());
+                let why = if reason.is_empty() { reason } else { refusal(&reason) + "; that topic waits" };
+                self.report.outcomes[index] = Outcome::Held { why, scopes: scopes.into() };
+            }
+            Answer::Expired => self.report.outcomes[index] = Outcome::Expired,
+            Answer::Unavailable(reason) => {
+                self.next = self.rows.len();
+                self.report.outage = Some(Outage { why: refusal(&reason), retry_after: None });
             }
         }
     }

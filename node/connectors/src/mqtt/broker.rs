@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::mqtt::{Connect, ReasonCode, SubOptions, Version};
-use client::{Connection, Error, Kind, Login, Remedies, Target, Tls, Url, within};
+use ::mqtt::{Connect, ReasonCode, SubOptions, UserProperties, Version};
+use client::{Connection, Error, Kind, Login, Remedies, Target, Tls, within};
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use util::env;
 use util::settings::HostPort;
 
+use super::addresses::{Address, Addresses};
 use super::form::stable_hash;
 use super::reader::{FILTERS_PER_SUBSCRIBE, RETAINED_NEVER};
 use crate::context::has_secret;
@@ -33,8 +34,11 @@ const REMEDIES: Remedies = Remedies {
 };
 
 pub struct Broker {
-    url: Url,
+    pub addresses: Addresses,
+    /// The address of the URL, which identifies the broker.
     pub place: HostPort,
+    /// Whether a site bridge offers a link.
+    pub offers_link: bool,
     pub version: Version,
     /// User and password, with the names of secrets in them.
     login: Option<(String, Option<String>)>,
@@ -64,21 +68,22 @@ pub struct Opening {
     pub resumes: bool,
     /// The broker sends messages.
     pub receives: bool,
+    /// The user properties of the CONNECT, in wire form.
+    pub properties: Vec<u8>,
 }
 
 impl Broker {
     pub fn take(options: &mut Options) -> Result<Self, BadTarget> {
-        let (scheme, rest) = options.url.split_once("://").unwrap_or_default();
+        let text = options.url.to_owned();
+        let (scheme, rest) = text.split_once("://").unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (login, host) =
             authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
         if has_secret(host) || has_secret(path) {
             return Err(BadTarget::url("only the user and the password can be secrets"));
         }
-        let url: Url = format!("{scheme}://{host}{path}")
-            .parse()
-            .map_err(|error: client::Error| BadTarget::url(error.message))?;
-        let place = url.address.parse::<HostPort>().map_err(|error| BadTarget::url(error.to_string()))?;
+        let addresses = Addresses::take(scheme, host, path, options)?;
+        let Address { url, place } = addresses.primary();
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let login = login.map(|login| match login.split_once(':') {
             None => (decode(login), None),
@@ -90,6 +95,7 @@ impl Broker {
             Some(_) => return Err(BadTarget::option("version", "expected 5 or 3.1.1")),
         };
         let client_id = options.text("client_id");
+        let offers_link = options.parsed("link")?.unwrap_or(true) && version == Version::V5;
         let mut unread = options.clone();
         let tls_options: Vec<_> = tls::KNOWN.iter().chain(&["alpn"]).map(|name| unread.text(name)).collect();
         let settings =
@@ -98,18 +104,28 @@ impl Broker {
         let alpn = url.is_encrypted.then(|| options.text("alpn")).flatten().unwrap_or_default();
         let alpn = alpn.split(',').map(|name| name.trim().as_bytes().to_vec());
         let alpn = alpn.filter(|name| !name.is_empty()).collect();
-        Ok(Self { url, place, version, login, client_id, settings, tls, alpn })
+        Ok(Self {
+            place: place.clone(),
+            addresses,
+            offers_link,
+            version,
+            login,
+            client_id,
+            settings,
+            tls,
+            alpn,
+        })
     }
 
     pub fn is_encrypted(&self) -> bool {
-        self.url.is_encrypted
+        self.addresses.primary().url.is_encrypted
     }
 
     pub fn has_node_in_client_id(&self) -> bool {
         self.client_id.as_ref().is_some_and(|id| id.contains(NODE))
     }
 
-    fn has_fixed_client_id(&self) -> bool {
+    pub fn has_fixed_client_id(&self) -> bool {
         self.client_id.is_some() && !self.has_node_in_client_id()
     }
 
@@ -191,7 +207,7 @@ impl Broker {
         context: &Context,
         opening: &Opening,
         is_bridge: bool,
-    ) -> Result<(Target, Login), String> {
+    ) -> Result<(Option<Tls>, Login), String> {
         let secrets = &context.secrets;
         let config = self.tls.as_ref().map(|tls| self.config(tls, secrets)).transpose()?;
         let tls = config.map(|config| Tls { config, remedies: REMEDIES });
@@ -210,10 +226,11 @@ impl Broker {
             session_expiry_s: opening.expiry_s,
             receive_maximum: RECEIVE_MAXIMUM,
             maximum_packet_size: Some(if opening.receives { MESSAGE_MAX_BYTES } else { ANSWER_MAX_BYTES }),
+            user_properties: UserProperties::from_wire(&opening.properties).unwrap_or(UserProperties::NONE),
             ..Connect::new(self.version)
         };
         let login = Login::new(&connect).map_err(|_| "the user, password or client id is too long")?;
-        Ok((Target { url: self.url.clone(), tls }, login))
+        Ok((tls, login))
     }
 
     /// Returns what the broker says to the log-in. `knows_bridges`: whether a broker before 5.0 may understand how bridges
@@ -237,6 +254,7 @@ impl Broker {
         Ok(connected)
     }
 
+    /// Tries each address, beginning with the last one that has worked.
     async fn log_in(
         self: &Arc<Self>,
         context: &Arc<Context>,
@@ -244,9 +262,48 @@ impl Broker {
         is_bridge: bool,
         patience: Duration,
     ) -> Result<Result<Connection, Error>, String> {
-        let (broker, node, place) = (self.clone(), context.clone(), &self.place);
+        let mut refusal = None;
+        let mut failures = Vec::new();
+        for skipped in 0..self.addresses.count() {
+            let (position, address) = self.addresses.candidate(skipped);
+            match self.log_in_at(address, context, opening, is_bridge, patience).await {
+                Ok(Ok(connection)) => {
+                    self.addresses.prefer(position);
+                    return Ok(Ok(connection));
+                }
+                Ok(Err(error)) => {
+                    let place = &address.place;
+                    failures.push(if self.addresses.count() > 1 {
+                        format!("at {place}: {error}")
+                    } else {
+                        error.to_string()
+                    });
+                    refusal = Some(error);
+                }
+                Err(why) => failures.push(why),
+            }
+        }
+        failures.dedup();
+        let message = failures.join("; ");
+        match refusal {
+            Some(error) => Ok(Err(Error { message, ..error })),
+            None => Err(message),
+        }
+    }
+
+    async fn log_in_at(
+        self: &Arc<Self>,
+        Address { url, place }: &Address,
+        context: &Arc<Context>,
+        opening: &Opening,
+        is_bridge: bool,
+        patience: Duration,
+    ) -> Result<Result<Connection, Error>, String> {
+        let broker = self.clone();
+        let node = context.clone();
         let opening = opening.clone();
-        let (target, login) = env::blocking(move || broker.prepare(&node, &opening, is_bridge)).await?;
+        let (tls, login) = env::blocking(move || broker.prepare(&node, &opening, is_bridge)).await?;
+        let target = Target { url: url.clone(), tls };
         let stream = match timeout(patience, dial(&context.reach, &place.host, place.port)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(format!("{place}: cannot connect: {error}")),
@@ -325,6 +382,8 @@ mod tests {
             ("mqtt://h", &[("topic", "a/#")], "topic: wildcard"),
             ("mqtt://h", &[("topic", "a"), ("prefix", "b")], "prefix: only applies"),
             ("mqtt://h", &[("prefix", "a+")], "prefix: wildcard"),
+            ("mqtt://h", &[("fallback", "mqtt://u:s3cret@b")], "fallback: expected"),
+            ("mqtt://h", &[("fallback", "a:1,")], "fallback: expected"),
             ("mqtt://h", &[("qos", "3")], "qos: expected 0, 1, 2 or message"),
             ("mqtt://h", &[("retain", "yes")], "retain: expected true, false or message"),
             ("mqtt://h", &[("version", "3.1")], "version: expected 5 or 3.1.1"),

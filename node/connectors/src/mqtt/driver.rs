@@ -6,17 +6,21 @@ use std::time::Duration;
 use ::mqtt::{Version, encode};
 use client::{Connection, Error, Kind, within};
 use futures::FutureExt as _;
+use site_link::{Accept, Frame as _};
 use tokio::sync::oneshot;
 use tokio::time::{sleep_until, timeout};
 use util::env::{self, Instant};
 
 use super::link::Shared;
 use super::session::{Session, transfer_time};
+use super::site::HEARTBEAT_INTERVAL;
 
 /// How often timeouts are checked.
 const TICK: Duration = Duration::from_millis(500);
 /// Silence after which a source pings, and the least time that the broker has to answer a ping.
 const SILENCE: Duration = Duration::from_secs(10);
+/// A site pings only if no heartbeat or report has gone out.
+const METERED_PING_INTERVAL: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(2_500));
 /// How many timeouts an acknowledgement may spend queued behind incoming messages.
 const BACKLOG_TIMEOUTS: u32 = 10;
 /// Packets that are read before the next write.
@@ -63,10 +67,15 @@ async fn connect(shared: &Shared, knows_bridges: &mut bool) -> Result<Connection
         }
     };
     let broker = &shared.broker;
+    let dialed_ms = env::boot_ms();
     let connected = broker.connect(&shared.context, &opening, knows_bridges, patience).await?;
     let connection = connected.map_err(|error| broker.describe(&error, &opening.client_id))?;
     let has_no_local = broker.version == Version::V5 || *knows_bridges;
-    shared.session.lock().connected(connection.session_present, connection.limits, has_no_local);
+    let mut session = shared.session.lock();
+    session.connected(connection.session_present, connection.limits, has_no_local);
+    if let Some(accept) = Accept::from_handshake(connection.user_properties()) {
+        session.linked(&accept, dialed_ms);
+    }
     Ok(connection)
 }
 
@@ -191,8 +200,14 @@ impl Watchdog {
         if is_overdue || self.pinged_at.is_some_and(|at| now > at + ping_timeout) {
             return Err(Error::new(Kind::TimedOut, "the broker stopped responding"));
         }
-        let is_silent = session.reader.is_some() && self.pinged_at.is_none() && now > self.heard_at + SILENCE;
-        if is_silent || (out.is_empty() && now > self.sent_at + connection.ping_interval()) {
+        let (silence, interval) = if session.is_metered {
+            // Twice the usual interval is the whole Keep Alive.
+            (METERED_PING_INTERVAL, METERED_PING_INTERVAL.min(connection.ping_interval() * 2))
+        } else {
+            (SILENCE, connection.ping_interval())
+        };
+        let is_silent = session.reader.is_some() && self.pinged_at.is_none() && now > self.heard_at + silence;
+        if is_silent || (out.is_empty() && now > self.sent_at + interval) {
             encode::pingreq(out);
             self.pinged_at.get_or_insert(now);
         }

@@ -4,13 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use ::mqtt::bridge::HOPS;
-use ::mqtt::bridge::{ORIGIN_ID, ORIGIN_TIME, user_property};
+use ::mqtt::bridge::{ORIGIN_ID, user_property};
 use ::mqtt::{ForwardProperties, Properties, Property, Publication, QoS, encode, topic};
+use site_link::{BacklogReport, Origin, Position, add_marks};
 use sql::Template;
 use util::env::Instant;
 use util::settings::HostPort;
 
-use crate::seal::{Content, PublicKey, Seal, Sealer};
+use super::uplink::LinkForm;
+use crate::seal::{Content, PublicKey, SEAL, Seal, Sealer};
 use crate::{BadTarget, Context, Item, Options, Provenance, TopicLevels, TopicTemplate};
 
 /// The way between a cluster and another broker. A cluster without an id has none.
@@ -22,6 +24,8 @@ pub struct Hops {
     pub sealer: Option<Arc<Sealer>>,
     /// The cluster that the broker belongs to, if it has told.
     pub there: Option<RemoteCluster>,
+    /// The flow is part of a site bridge.
+    is_site: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -33,9 +37,7 @@ pub struct RemoteCluster {
 
 /// FNV-1a, which is the same on every node and in every release.
 pub fn stable_hash(text: &str) -> u64 {
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
+    site_link::stable_hash([text.as_bytes()])
 }
 
 /// The cluster of a hop.
@@ -51,7 +53,13 @@ impl Hops {
         }
         let hash = stable_hash(&broker.to_string());
         let arrival = format!("{cluster}<{hash:016x}");
-        Self { cluster: cluster.to_owned(), arrival, sealer: context.sealer.clone(), there: None }
+        Self {
+            cluster: cluster.to_owned(),
+            arrival,
+            sealer: context.sealer.clone(),
+            there: None,
+            is_site: context.site.is_some(),
+        }
     }
 
     /// Whether a message must not go to the broker: it came from there, has been there, or has left the cluster before.
@@ -119,7 +127,7 @@ pub struct Draft {
     properties: Vec<u8>,
     qos: QoS,
     retain: bool,
-    expires: Option<Instant>,
+    pub link: LinkForm,
     /// It has been there, or in this cluster before.
     pub has_returned: bool,
     /// No broker can take it.
@@ -171,6 +179,28 @@ impl Form {
         self.qos.is_none_or(|qos| qos == QoS::ExactlyOnce)
     }
 
+    /// `unmarked`: the properties of the message, before this cluster's marks.
+    fn link_form(&self, item: &Item, hops: &Hops, payload: &[u8], unmarked: Vec<u8>) -> LinkForm {
+        let parsed = Position::from_row_id(&item.id);
+        let is_new = !Properties::new(&unmarked)
+            .any(|property| matches!(property, Property::UserProperty(HOPS | SEAL, _)));
+        let payload = if hops.is_site && !self.marks_origin { BacklogReport::pack(payload) } else { None };
+        let origin = match parsed {
+            _ if payload.is_some() => Origin::Report,
+            _ if !hops.is_site || !self.marks_origin => Origin::Unrelated,
+            _ if user_property(&unmarked, ORIGIN_ID).is_some() => Origin::Relayed,
+            Some((_, time_ms)) if is_new && time_ms == item.at_ms => Origin::Local { time_ms },
+            _ => Origin::Marked,
+        };
+        LinkForm {
+            origin,
+            position: parsed.map_or_else(|| Position::solitary(&item.id), |(position, _)| position),
+            properties: matches!(origin, Origin::Local { .. } | Origin::Report).then_some(unmarked),
+            payload,
+            expires: item.expires,
+        }
+    }
+
     pub fn draft(&self, item: &Item, hops: &Hops) -> Draft {
         let topic = match &self.topic {
             Some(topic) => topic.render(item),
@@ -190,16 +220,12 @@ impl Form {
         let (fault, topic) = (topic.as_ref().err().cloned(), topic.unwrap_or_default());
         let has_returned = hops.end_here(&item.properties);
         let properties = ForwardProperties::from_wire(&item.properties).unwrap_or_default();
-        let mut properties = forwarded(&properties, is_unchanged, &hops.cluster);
+        let unmarked = forwarded(&properties, is_unchanged);
         // An earlier bridge's ID stays, so that the last cluster of a chain ignores the retries of every hop.
-        if self.marks_origin && user_property(&properties, ORIGIN_ID).is_none() {
-            let mut marks = Vec::new();
-            for (name, value) in [(ORIGIN_ID, &*item.id), (ORIGIN_TIME, &item.at_ms.to_string())] {
-                // Both texts are short.
-                let _ = encode::user_property(&mut marks, name, value);
-            }
-            properties = [marks, properties].concat();
-        }
+        let is_origin = self.marks_origin && user_property(&unmarked, ORIGIN_ID).is_none();
+        let mut properties = Vec::new();
+        add_marks(&mut properties, is_origin.then_some((&item.id, item.at_ms)), &unmarked, &hops.cluster);
+        let link = self.link_form(item, hops, &payload, unmarked);
         if !has_returned {
             properties = hops.sealed(Content { topic: &topic, payload: &payload }, properties);
         }
@@ -210,19 +236,18 @@ impl Form {
             properties,
             qos: self.qos.unwrap_or(item.qos),
             retain: self.retain.unwrap_or(item.retain),
-            expires: item.expires,
+            link,
             has_returned,
         }
     }
 }
 
 /// The properties that go with a message. Those about the payload go only with the payload as it came.
-fn forwarded(properties: &ForwardProperties<'_>, is_unchanged: bool, cluster: &str) -> Vec<u8> {
+fn forwarded(properties: &ForwardProperties<'_>, is_unchanged: bool) -> Vec<u8> {
     let mut out = Vec::new();
     let kept =
         properties.iter().filter(|property| is_unchanged || matches!(property, Property::UserProperty(..)));
-    let hop = (!cluster.is_empty()).then_some(Property::UserProperty(HOPS, cluster));
-    for property in kept.chain(hop) {
+    for property in kept {
         // They come from a packet, so they fit into one.
         let _ = encode::property(&mut out, property);
     }
@@ -238,7 +263,7 @@ impl Draft {
 
     /// The remaining lifetime, rounded up. Some brokers take 0 for none.
     pub fn expiry_s(&self, now: Instant) -> Option<u32> {
-        let seconds = self.expires?.saturating_duration_since(now).as_millis().div_ceil(1_000);
+        let seconds = self.link.expires?.saturating_duration_since(now).as_millis().div_ceil(1_000);
         Some(u32::try_from(seconds).unwrap_or(u32::MAX).max(1))
     }
 

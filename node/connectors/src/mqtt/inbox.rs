@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use ::mqtt::{Publish, QoS, ReasonCode, Version, encode};
 use bytes::BytesMut;
+use site_link::Annotation;
 use util::env::{self, Instant};
 
 use super::echo::fingerprint;
+use super::uplink::Uplink;
 
 /// Limits of the messages that no source has taken yet.
 const QUEUED_MAX: usize = 4_096;
@@ -22,6 +24,9 @@ pub struct Arrival {
     pub packet: BytesMut,
     pub is_echo: bool,
     pub at_ms: u64,
+    pub expires: Option<Instant>,
+    /// What a site link has said about it.
+    pub annotation: Annotation,
 }
 
 struct Unacked {
@@ -36,6 +41,8 @@ struct Unacked {
 pub struct Inbox {
     version: Version,
     number: u64,
+    /// The number of the last message of earlier connections.
+    earlier: u64,
     queue: VecDeque<Arrival>,
     queued_bytes: usize,
     arrived_at: Instant,
@@ -57,6 +64,7 @@ impl Inbox {
         Self {
             version,
             number: 0,
+            earlier: 0,
             queue: VecDeque::new(),
             queued_bytes: 0,
             arrived_at: env::now(),
@@ -88,6 +96,7 @@ impl Inbox {
 
     pub fn connected(&mut self, session_present: bool) {
         (self.has_gap, self.arrived_at) = (false, env::now());
+        self.earlier = self.number;
         if !session_present {
             self.unacked.clear();
             self.owed.clear();
@@ -103,6 +112,7 @@ impl Inbox {
     /// The source is gone. The next one gets what this one has not finished by redelivery.
     pub fn abandon(&mut self) {
         (self.number, self.queued_bytes, self.has_gap) = (0, 0, true);
+        self.earlier = 0;
         self.queue.clear();
         self.unacked.clear();
     }
@@ -144,10 +154,41 @@ impl Inbox {
         !self.has_gap
     }
 
-    pub fn push(&mut self, packet: BytesMut, is_echo: bool) {
+    pub fn push(
+        &mut self,
+        packet: BytesMut,
+        is_echo: bool,
+        expires: Option<Instant>,
+        annotation: Annotation,
+    ) {
         self.number += 1;
         self.queued_bytes += packet.len();
-        self.queue.push_back(Arrival { number: self.number, packet, is_echo, at_ms: env::wall_ms() });
+        self.queue.push_back(Arrival {
+            number: self.number,
+            packet,
+            is_echo,
+            at_ms: env::wall_ms(),
+            expires,
+            annotation,
+        });
+    }
+
+    /// Corrects the expiry of this connection's queued messages, by a better estimate of the center's clock.
+    pub fn redate(&mut self, uplink: &Uplink) {
+        for arrival in self.queue.iter_mut().filter(|arrival| arrival.number > self.earlier) {
+            if arrival.annotation.deadline_ms > 0 {
+                arrival.expires = uplink.local_deadline(arrival.annotation.deadline_ms);
+            }
+        }
+    }
+
+    /// Forgets this connection's queued messages that the center will redeliver, possibly to another site.
+    pub fn return_queued(&mut self) {
+        let Some(oldest) = self.queue.front() else { return };
+        let first = oldest.number.max(self.earlier + 1);
+        self.unacked.retain(|message| message.number < first);
+        self.queue.retain(|arrival| arrival.number < first || arrival.annotation.queued.is_none());
+        self.queued_bytes = self.queue.iter().map(|arrival| arrival.packet.len()).sum();
     }
 
     pub fn take(&mut self, max: usize) -> Vec<Arrival> {

@@ -12,7 +12,8 @@ use super::batch::{Batch, Row};
 use super::form::Hops;
 use super::link::Link;
 use super::outbox::Ticket;
-use crate::{Action, Context, Item, Report};
+use super::site::SiteEnd;
+use crate::{Action, Context, Item, Release, Report};
 
 /// The numbers of the open lanes. No two have the same one, so they have different client ids.
 #[derive(Default)]
@@ -64,6 +65,12 @@ impl Action for Lane {
         })
     }
 
+    fn release(&mut self, release: Release) {
+        if let Some((link, _)) = &self.link {
+            link.update(|session| session.site.as_mut().map(|site| site.release(release)));
+        }
+    }
+
     fn check(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let Bridge { broker, flow, patience, .. } = &*self.bridge;
@@ -79,7 +86,7 @@ impl Lane {
     }
 
     async fn publish(&mut self, items: &[Item]) -> Result<Report, String> {
-        let Bridge { broker, flow, form, numbers, patience, interval, .. } = &*self.bridge;
+        let Bridge { broker, flow, form, numbers, patience, interval, batching } = &*self.bridge;
         let context = &self.context;
         let (link, _) = &*self.link.get_or_insert_with(|| {
             let number = numbers.take();
@@ -89,7 +96,12 @@ impl Lane {
         // Older versions have no properties to carry a seal.
         hops.sealer.take_if(|_| broker.version != Version::V5);
         let has_travelled = items.iter().any(|item| hops.begin_elsewhere(&item.properties));
+        // Holds need one order for all rows, and a hold of one lane would not stop the others.
+        let is_site = context.site.is_some() && batching.lanes == 1;
         link.update(|session| {
+            if is_site {
+                session.serve_site(|| SiteEnd::new(broker, context, &[]));
+            }
             session.keeps_handshakes |= form.may_send_once();
             session.take_conflict().map_or(Ok(()), Err)
         })?;
@@ -112,7 +124,11 @@ impl Lane {
         if batch.is_finished() {
             return Ok(batch.report);
         }
+        batch.is_site = is_site && form.marks_origin;
         let ticket = link.update(|session| {
+            if items.iter().any(|item| item.is_held) {
+                batch.attempt = session.outbox.next_attempt();
+            }
             session.connect(*patience);
             session.outbox.submit(batch)
         });

@@ -11,6 +11,7 @@ use util::env::{self, Instant};
 
 use super::batch::{Batch, Cause, RowId};
 use super::session::transfer_time;
+use super::uplink::{Uplink, write_within};
 use crate::Report;
 
 /// QoS 2 uses few packet ids, so that a node that takes over a session can release all of them.
@@ -80,6 +81,9 @@ pub struct Outbox {
     progress_at: Instant,
     /// When the rate limit allows the next message.
     next_at: Instant,
+    /// Set while the connection is a site link.
+    pub uplink: Option<Uplink>,
+    last_attempt: u32,
 }
 
 impl Outbox {
@@ -99,6 +103,8 @@ impl Outbox {
             connected_at: now,
             progress_at: now,
             next_at: now,
+            uplink: None,
+            last_attempt: 0,
         }
     }
 
@@ -106,6 +112,12 @@ impl Outbox {
         self.last_ticket += 1;
         self.batches.insert(self.last_ticket, batch);
         self.last_ticket
+    }
+
+    /// The number for a batch that retries held rows.
+    pub fn next_attempt(&mut self) -> u32 {
+        self.last_attempt = self.last_attempt.saturating_add(1);
+        self.last_attempt
     }
 
     /// Takes the report of a finished batch.
@@ -176,6 +188,9 @@ impl Outbox {
         let cause = match error.reason {
             // Brokers limit user properties with this code. Taken for an outage, one message would block the flow forever.
             Some(ReasonCode::QuotaExceeded) if suspects.iter().any(has_many_properties) => Cause::Unknown,
+            // The center says so if a message is at fault. Suspecting one would let other publishers overtake it.
+            Some(ReasonCode::MalformedPacket | ReasonCode::ProtocolError) => Cause::Unknown,
+            reason if self.uplink.is_some() && reason.map(Cause::of) != Some(Cause::Message) => Cause::Broker,
             reason => reason.map_or(Cause::Unknown, Cause::of),
         };
         for (ticket, batch) in &mut self.batches {
@@ -265,8 +280,10 @@ impl Outbox {
     ) -> Result<(), Option<Instant>> {
         let (window, interval) = (WINDOW.min(limits.receive_maximum.into()), batch.interval);
         let mut bytes: usize = self.in_flight().map(|flight| flight.bytes).sum();
+        let attempt = batch.attempt;
         while let Some(row) = batch.peek() {
-            if self.completed.remove(&row.id) {
+            let is_received = |uplink: &Uplink| uplink.received.contains(row.draft.link.position);
+            if self.completed.remove(&row.id) || self.uplink.as_ref().is_some_and(is_received) {
                 let index = batch.advance();
                 batch.answered(index, ReasonCode::Success);
                 continue;
@@ -300,13 +317,15 @@ impl Outbox {
                 expiry_s: row.draft.expiry_s(now),
                 ..PublishOut::new(self.version, &message)
             };
-            let length = encode::publish_len(&packet);
-            if length > limits.maximum_packet_size as usize || encode::publish(out, &packet).is_err() {
-                // The broker would disconnect [MQTT-3.2.2-15].
+            let written = match &mut self.uplink {
+                Some(uplink) => uplink.write(&packet, &row.draft.link, attempt, limits, out),
+                None => write_within(&packet, limits, out),
+            };
+            let Some(length) = written else {
                 let index = batch.advance();
                 batch.answered(index, ReasonCode::PacketTooLarge);
                 continue;
-            }
+            };
             sent(message.topic, message.payload);
             self.next_at = self.next_at.max(now.checked_sub(TIMER_SLACK).unwrap_or(now)) + interval;
             let (qos, row) = (message.qos, Some(row.id.clone()));
@@ -394,10 +413,11 @@ impl Outbox {
     }
 
     fn finish(&mut self, at: usize, reason: ReasonCode) {
-        let Some(Flight { row, slot, .. }) = self.flights.remove(at) else { return };
+        let Some(Flight { row, slot, packet_id, .. }) = self.flights.remove(at) else { return };
+        let answer = self.uplink.as_mut().map_or(reason.into(), |uplink| uplink.answer(packet_id, reason));
         self.progress_at = env::now();
         if let Some((batch, index)) = slot.and_then(|slot| Some((self.batches.get_mut(&slot.0)?, slot.1))) {
-            batch.answered(index, reason);
+            batch.answered(index, answer);
         } else if let Some(row) = row.filter(|_| !reason.is_error()) {
             if self.completed.len() == COMPLETED_MAX {
                 self.completed.pop_first();

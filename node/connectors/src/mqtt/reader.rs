@@ -37,6 +37,7 @@ pub struct Reader {
     unsubscribing: Option<(Instant, Vec<Box<str>>)>,
     /// The broker has answered a SUBSCRIBE for every filter.
     pub has_completed_round: bool,
+    pub renewal_interval: Duration,
     qos: QoS,
     pub echoes: Arc<EchoFilter>,
     /// The flow has had a subscription, on this node or another.
@@ -79,6 +80,7 @@ impl Reader {
             qos,
             has_subscribed,
             has_lost_session: false,
+            renewal_interval: RENEW,
             error: None,
             round: None,
             due: None,
@@ -92,9 +94,25 @@ impl Reader {
         self.obsolete.pending.extend(subscribed.into_iter().filter(is_unwanted).map(Box::from));
     }
 
+    /// Takes all subscriptions of the remote session, removes the unwanted ones, and repeats those that are missing.
+    pub fn reconcile(&mut self, subscribed: &[String]) {
+        // The center may store other filters in another form.
+        let comparable: Vec<_> =
+            subscribed.iter().map(String::as_str).filter(|filter| self.is_renewable(filter)).collect();
+        self.prune(comparable);
+        for (filter, is_granted) in &mut self.filters {
+            if *is_granted && !filter.starts_with('$') && !subscribed.iter().any(|other| **other == **filter)
+            {
+                *is_granted = false;
+                self.due = None;
+            }
+        }
+    }
+
     /// Takes the topic of a message that no filter matches. The next round removes the subscription that delivered it.
     pub fn note_stray(&mut self, topic: &str) {
         self.obsolete.note_stray(topic);
+        self.due = self.due.min(Some(env::now() + RENEW));
     }
 
     /// The unwanted filters that the remote session may still have.
@@ -157,7 +175,7 @@ impl Reader {
         if round.left.is_empty() {
             let refusal = round.refusal.take();
             self.round = None;
-            self.due = Some(now + if refusal.is_some() { RETRY } else { RENEW });
+            self.due = Some(now + if refusal.is_some() { RETRY } else { self.renewal_interval });
             self.error = refusal.clone().or(self.error.take());
             self.health = Some(refusal.map_or(Ok(()), Err));
             self.obsolete.add_candidates();

@@ -6,14 +6,16 @@ use std::time::Duration;
 use ::mqtt::{Packet, ReasonCode, Version, decode_from_server};
 use bytes::BytesMut;
 use client::{Error, Kind, Limits, unexpected};
+use site_link::{Accept, Annotation, CONTROL_TOPIC, Frame as _, Notice};
 use util::env::{self, Instant};
 
 use super::broker::{Broker, Identity, Opening};
 use super::discovery::Discovery;
 use super::echo::Echoes;
-use super::inbox::Inbox;
+use super::inbox::{Arrival, Inbox};
 use super::outbox::Outbox;
 use super::reader::Reader;
+use super::site::SiteEnd;
 
 /// How long the broker keeps a persistent session without a connection, in seconds: a week.
 pub const PERSISTENT_EXPIRY_S: u32 = 7 * 86_400;
@@ -23,6 +25,9 @@ const HANDSHAKE_EXPIRY_S: u32 = 600;
 const STABLE: Duration = Duration::from_secs(30);
 /// How long a source keeps reporting a suspected takeover after it has reconnected.
 const CONFLICT_SHOWN: Duration = Duration::from_secs(10);
+/// How often a site renews its subscriptions, without and with a center that announces them.
+const METERED_RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
+const LINKED_RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The slowest link that timeouts allow for, in bytes per second.
 const SLOWEST_LINK: u64 = 4_096;
 
@@ -50,6 +55,12 @@ pub struct Session {
     pub inbox: Inbox,
     pub reader: Option<Reader>,
     pub discovery: Discovery,
+    /// The session is a site bridge's, whose uplink may be metered.
+    pub is_metered: bool,
+    /// Set if connections offer a link.
+    pub site: Option<SiteEnd>,
+    /// Applies to the next message.
+    annotation: Option<Annotation>,
     online: Option<Online>,
     wants_connection: bool,
     /// The broker started a new session while no source was attached.
@@ -73,12 +84,22 @@ impl Session {
             keeps_handshakes: false,
             reader: None,
             discovery: Discovery::default(),
+            is_metered: false,
+            site: None,
+            annotation: None,
             online: None,
             wants_connection: false,
             is_unseen: false,
             drops: 0,
             conflict: None,
             is_conflict_reported: false,
+        }
+    }
+
+    /// Makes this the session of a site bridge, from its next connection on.
+    pub fn serve_site(&mut self, create: impl FnOnce() -> Option<SiteEnd>) {
+        if !std::mem::replace(&mut self.is_metered, true) {
+            self.site = create();
         }
     }
 
@@ -98,8 +119,18 @@ impl Session {
                 (false, true) => (HANDSHAKE_EXPIRY_S, self.outbox.has_handshakes()),
                 (false, false) => (0, false),
             };
+            let mut properties = Vec::new();
+            if let Some(site) = &self.site {
+                site.write_offer(&mut properties);
+            }
             (
-                Opening { client_id: client_id.clone(), expiry_s, resumes, receives: *is_persistent },
+                Opening {
+                    properties,
+                    client_id: client_id.clone(),
+                    expiry_s,
+                    resumes,
+                    receives: *is_persistent,
+                },
                 self.patience,
             )
         })
@@ -114,6 +145,30 @@ impl Session {
             Some(reader) => reader.connected(session_present),
             None => self.is_unseen |= !session_present,
         }
+    }
+
+    /// The center has accepted the offer of a link, on a connection that was dialed at this time.
+    pub fn linked(&mut self, accept: &Accept, dialed_ms: u64) {
+        self.outbox.uplink = self.site.as_mut().map(|site| site.connected(accept, dialed_ms));
+    }
+
+    fn unlink(&mut self, reason: Option<ReasonCode>) {
+        self.outbox.uplink = None;
+        self.annotation = None;
+        if let Some(site) = &mut self.site {
+            if site.is_starting() {
+                self.inbox.return_queued();
+            }
+            site.disconnected(reason);
+        }
+    }
+
+    /// The next messages for the source.
+    pub fn take_arrivals(&mut self, max: usize) -> Vec<Arrival> {
+        // The answer to a sync may be queued behind more messages than the inbox holds.
+        let must_wait =
+            |site: &SiteEnd| site.is_on_probation() || (site.is_starting() && !self.inbox.is_full());
+        if self.site.as_ref().is_some_and(must_wait) { Vec::new() } else { self.inbox.take(max) }
     }
 
     /// The connection attempt failed.
@@ -150,6 +205,12 @@ impl Session {
         self.conflict = is_conflict.then(|| why.clone());
         self.is_conflict_reported = self.outbox.has_batches();
         self.outbox.lost(error, &why);
+        self.unlink(error.reason);
+        if error.kind == Kind::TimedOut {
+            // Another attempt at the same address would probably take as long.
+            let addresses = &self.broker.addresses;
+            addresses.prefer(addresses.candidate(1).0);
+        }
         self.discovery.lost();
         self.inbox.disconnected();
         if let Some(reader) = &mut self.reader {
@@ -160,6 +221,7 @@ impl Session {
     /// The client has disconnected because of [`Self::needs_redelivery`].
     pub fn reconnect(&mut self) {
         (self.online, self.wants_connection) = (None, true);
+        self.unlink(None);
         self.discovery.lost();
         self.inbox.disconnected();
     }
@@ -219,7 +281,8 @@ impl Session {
     pub fn expected_by(&self) -> Option<Instant> {
         let subscribe = self.reader.as_ref().and_then(Reader::requested_at);
         let subscribe = subscribe.map(|at| at + self.outbox.transfer_time());
-        [self.outbox.expected_by(), subscribe].into_iter().flatten().min()
+        let sync = self.site.as_ref().and_then(SiteEnd::requested_at);
+        [self.outbox.expected_by(), subscribe, sync].into_iter().flatten().min()
     }
 
     /// Appends the packets that are due. Returns when more will be.
@@ -230,16 +293,30 @@ impl Session {
         let is_draining = self.wants_redelivery();
         let Some(online) = &self.online else { return Ok(None) };
         let version = self.broker.version;
+        if let Some((site, uplink)) = self.site.as_mut().zip(self.outbox.uplink.as_ref()) {
+            site.poll(now, uplink);
+            if site.is_on_probation() {
+                return Ok(None);
+            }
+            if !self.outbox.is_in_flight() {
+                site.write(now, out);
+            }
+        }
         self.inbox.write(out);
         self.discovery.write(version, now, out)?;
         if let Some(reader) = &mut self.reader {
+            reader.renewal_interval = match self.outbox.uplink {
+                Some(_) => LINKED_RENEWAL_INTERVAL,
+                None if self.is_metered => METERED_RENEWAL_INTERVAL,
+                None => reader.renewal_interval,
+            };
             reader.echoes.expire(now, self.inbox.is_idle(now));
             if !self.inbox.has_gap() {
                 reader.write(now, online.limits.maximum_qos, out)?;
             }
         }
         self.outbox.write_releases(now, out);
-        if is_draining {
+        if is_draining || self.site.as_ref().is_some_and(|site| !site.may_publish()) {
             return Ok(None);
         }
         let own = self.reader.as_ref().filter(|_| online.has_no_local).map(|reader| &reader.echoes);
@@ -253,12 +330,27 @@ impl Session {
     /// The broker disconnects, or violates the protocol.
     pub fn receive(&mut self, packet: BytesMut) -> Result<bool, Error> {
         match decode_from_server(&packet, self.broker.version)? {
+            Packet::Publish(publish) if self.outbox.uplink.is_some() && publish.topic == CONTROL_TOPIC => {
+                // A later release may have other notices.
+                if let Ok(notice) = Notice::from_bytes(publish.payload) {
+                    self.notified(notice);
+                }
+            }
             Packet::Publish(publish) => {
+                let annotation =
+                    self.annotation.take().filter(|annotation| annotation.packet_id == publish.packet_id);
+                let annotation = annotation.unwrap_or_default();
+                let expires = match &self.outbox.uplink {
+                    Some(uplink) if annotation.deadline_ms > 0 => {
+                        uplink.local_deadline(annotation.deadline_ms)
+                    }
+                    _ => publish.expiry_s.map(|seconds| env::now() + Duration::from_secs(seconds.into())),
+                };
                 self.discovery.message(&publish);
                 if self.identity.is_persistent && self.inbox.admit(&publish) {
                     let is_echo = |reader: &Reader| reader.echoes.take(publish.topic, publish.payload);
                     let is_echo = self.reader.as_ref().is_some_and(is_echo);
-                    self.inbox.push(packet, is_echo);
+                    self.inbox.push(packet, is_echo, expires, annotation);
                 }
                 return Ok(true);
             }
@@ -281,5 +373,23 @@ impl Session {
             other => return Err(unexpected(&other)),
         }
         Ok(false)
+    }
+
+    fn notified(&mut self, notice: Notice) {
+        let Some((site, uplink)) = self.site.as_mut().zip(self.outbox.uplink.as_mut()) else { return };
+        match notice {
+            Notice::Synced { clock_ms } => {
+                site.synced(clock_ms, uplink);
+                self.inbox.redate(uplink);
+            }
+            Notice::Subscriptions(filters) => {
+                self.reader.iter_mut().for_each(|reader| reader.reconcile(&filters))
+            }
+            Notice::Held { packet_id, scopes, reason } => {
+                _ = uplink.holds.insert(packet_id, (scopes, reason))
+            }
+            Notice::Delivery(annotation) => self.annotation = Some(annotation),
+            Notice::Received(received) => uplink.received = received,
+        }
     }
 }

@@ -114,6 +114,10 @@ struct Redacting<T> {
 }
 
 impl Action for Redacting<Box<dyn Action>> {
+    fn release(&mut self, release: crate::Release) {
+        self.inner.release(release);
+    }
+
     fn deliver<'a>(&'a mut self, items: &'a [Item]) -> BoxFuture<'a, Report> {
         Box::pin(async move {
             let mut report = self.inner.deliver(items).await;

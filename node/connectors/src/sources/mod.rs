@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ::mqtt::{ForwardProperties, QoS, encode};
+use util::env::Instant;
 
 use super::redact::redacting_source;
 use super::{BadTarget, Context, Options, Target};
@@ -38,8 +39,9 @@ pub struct Record {
     pub is_redelivery: bool,
     /// When it was written there, milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Its message expiry interval at that time.
-    pub expiry_s: Option<u32>,
+    pub expires: Option<Instant>,
+    /// See [`Item::is_sequenced`](crate::Item::is_sequenced).
+    pub is_sequenced: bool,
 }
 
 /// Why a [`Source`] failed. The texts come from the other system or its client library, with secrets redacted.

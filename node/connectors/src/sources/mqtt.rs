@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ::mqtt::{Packet, QoS, decode_from_server, topic};
 use futures::future::ready;
+use site_link::{Annotation, stable_hash};
 use tokio::time::timeout;
 use util::env;
 
@@ -17,13 +18,14 @@ use crate::mqtt::inbox::Arrival;
 use crate::mqtt::link::Link;
 use crate::mqtt::reader::Reader;
 use crate::mqtt::session::Session;
+use crate::mqtt::site::SiteEnd;
 use crate::tls;
 use crate::{BadTarget, Content, Context, Options};
 
 /// How long to wait for messages.
 const MOMENT: Duration = Duration::from_millis(500);
 /// Options of all brokers; those with TLS have more.
-const KNOWN: [&str; 4] = ["client_id", "version", "qos", "timeout_ms"];
+const KNOWN: [&str; 6] = ["client_id", "version", "fallback", "link", "qos", "timeout_ms"];
 
 struct Topics {
     broker: Arc<Broker>,
@@ -89,6 +91,9 @@ impl Topics {
         let link = Link::open(&self.broker, &self.context, self.identity.clone());
         let has_subscribed = self.resumed.is_some();
         link.update(|session| {
+            if self.context.site.is_some() {
+                session.serve_site(|| SiteEnd::new(&self.broker, &self.context, &self.filters));
+            }
             session.attach(|echoes| {
                 let mut reader =
                     Reader::new(self.broker.clone(), &self.filters, self.qos, has_subscribed, echoes);
@@ -130,7 +135,7 @@ impl Topics {
         link.update(|session| {
             take_error(session).map_or(Ok(()), Err).map(|()| session.connect(self.patience))
         })?;
-        let poll = |session: &mut Session| match session.inbox.take(max) {
+        let poll = |session: &mut Session| match session.take_arrivals(max) {
             arrivals if arrivals.is_empty() => take_error(session).map(Err),
             arrivals => Some(Ok(arrivals)),
         };
@@ -163,19 +168,31 @@ impl Topics {
         let content = Content { topic: publish.topic, payload: publish.payload };
         let is_wanted = !arrival.is_echo && self.names(publish.topic);
         let properties = is_wanted.then(|| self.hops.admit(content, &publish.forward_properties())).flatten();
+        let Annotation { queued, is_upgraded, .. } = arrival.annotation;
+        let id = match queued {
+            // A center that was rolled back gives its positions to other messages.
+            Some((position, queued_ms)) => {
+                format!(
+                    "{position}@{queued_ms}-{:x}",
+                    stable_hash([publish.topic.as_bytes(), publish.payload])
+                )
+            }
+            None => format!("{:x}-{}", self.name, arrival.number),
+        };
         Some(Record {
             number: arrival.number,
-            id: format!("{:x}-{}", self.name, arrival.number),
+            id,
             topic: publish.topic.to_owned(),
             key: String::new(),
             payload: publish.payload.to_vec(),
-            qos: publish.qos,
+            qos: if is_upgraded { QoS::AtMostOnce } else { publish.qos },
             retain: publish.retain,
             is_left_out: properties.is_none(),
             is_redelivery: publish.dup,
             properties: properties.unwrap_or_default(),
             at_ms: arrival.at_ms,
-            expiry_s: publish.expiry_s,
+            expires: arrival.expires,
+            is_sequenced: queued.is_some(),
         })
     }
 

@@ -218,6 +218,7 @@ impl<'a> Pipeline<'a> {
                         window.evaluated(rows.len(), failures, bytes, permit);
                         for (mut item, index, bytes) in rows {
                             item.expires = expires;
+                            item.is_sequenced = waiting.is_sequenced;
                             scheduler.push(item, Ticket::new(number, index, bytes), now);
                         }
                         if is_oversized {
@@ -322,6 +323,10 @@ impl<'a> Pipeline<'a> {
         match &self.checked.destination {
             Destination::Outside(connector) => {
                 let action = action.get_or_insert_with(|| connector.open(&self.plan.context));
+                let release = self.state.lock().scheduler.take_release();
+                if let Some(release) = release {
+                    action.release(release);
+                }
                 let request = self.monitor.begin();
                 let report = action.deliver(&batch.items).await;
                 request.finish(&report);
@@ -355,13 +360,25 @@ impl<'a> Pipeline<'a> {
         if let Some(why) = report.error() {
             counters.trouble(why);
         }
+        let mut expired = 0;
+        for outcome in &report.outcomes {
+            match outcome {
+                Outcome::Held { why, .. } if !why.is_empty() => counters.trouble(why),
+                Outcome::Expired => expired += 1,
+                _ => {}
+            }
+        }
+        if expired > 0 {
+            counters.dropped(expired, "messages expired on the way to the target");
+        }
         let mut state = self.state.lock();
         let settled = state.scheduler.report(batch, report, env::now());
+        state.window.frees_done = state.scheduler.has_holds();
         if settled.iter().any(|(_, result)| result.is_err()) {
             // A dead letter is progress, and may have been the flow's last row.
             self.monitor.reset();
         }
-        counters.sent(settled.iter().filter(|(_, result)| result.is_ok()).count() as u64);
+        counters.sent(settled.iter().filter(|(_, result)| result.is_ok()).count() as u64 - expired);
         state.window.settle(settled, self.plan.checksum);
         drop(state);
         self.changed.notify_waiters();

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Batching, Item, Outage, Outcome, Report};
+use connectors::{Batching, Item, Outage, Outcome, Release, Report};
 use util::env::Instant;
 
+use super::holds::Holds;
 use super::known_failures::KnownFailures;
 use super::linger::{Hold, Linger};
 use super::parked::{Evidence, Parked};
@@ -186,6 +187,10 @@ pub(crate) struct Scheduler {
     known: KnownFailures,
     /// Only for topic targets, which have a single lane.
     tenants: TenantLanes,
+    /// Only for site bridges, which have a single lane too.
+    holds: Holds,
+    /// The last batch had held rows, so other rows go next.
+    has_retried_holds: bool,
 }
 
 impl Scheduler {
@@ -200,6 +205,8 @@ impl Scheduler {
             evidence: Evidence::default(),
             known: KnownFailures::default(),
             tenants: TenantLanes::default(),
+            holds: Holds::default(),
+            has_retried_holds: false,
         }
     }
 
@@ -222,11 +229,21 @@ impl Scheduler {
 
     pub fn push(&mut self, item: Item, ticket: Ticket, now: Instant) {
         let lane = crc32c::crc32c(item.key.as_bytes()) as usize % self.lanes.len();
-        self.lanes[lane].ready.push_back((item, Ticket { lane, hold: self.linger.hold(now), ..ticket }));
+        let row = (item, Ticket { lane, hold: self.linger.hold(now), ..ticket });
+        self.lanes[lane].ready.extend(self.holds.intercept(row));
     }
 
     pub fn has_parked_keys(&self) -> bool {
-        self.lanes.iter().any(|lane| !lane.parked.is_empty())
+        self.has_holds() || self.lanes.iter().any(|lane| !lane.parked.is_empty())
+    }
+
+    pub fn has_holds(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// What the action must be told before its next batch.
+    pub fn take_release(&mut self) -> Option<Release> {
+        self.holds.take_release()
     }
 
     /// What a lane sends next. It has one batch at a time.
@@ -250,9 +267,16 @@ impl Scheduler {
         let (lane, evidence) = (&mut self.lanes[index], &self.evidence);
         // After a failure, only another row can tell whether the target works.
         let retry = if has_new_rows && lane.prefers_new_rows { Err(None) } else { lane.retry(evidence, now) };
+        let yields_turn = retry.is_ok() || (has_new_rows && self.has_retried_holds);
+        let held = if yields_turn { Vec::new() } else { self.holds.take_due(self.batch_rows, now) };
+        self.has_retried_holds = !held.is_empty();
         let mut lanes = vec![index];
         let ((items, tickets), retry) = match retry {
             Ok((row, place)) => ((vec![row.0], vec![row.1]), Some(place)),
+            Err(_) if !held.is_empty() => (
+                held.into_iter().map(|(item, ticket)| (Item { is_held: true, ..item }, ticket)).unzip(),
+                None,
+            ),
             Err(_) if has_new_rows => {
                 let bytes_left = BATCH_BYTES.max(self.batch_rows * ROW_BYTES_ESTIMATE);
                 let count = ready.min(self.batch_rows);
@@ -264,7 +288,11 @@ impl Scheduler {
             }
             Err(due) => {
                 return Next::Wait(
-                    due.into_iter().chain(lingers_until).chain(self.tenants.next_retry()).min(),
+                    due.into_iter()
+                        .chain(lingers_until)
+                        .chain(self.tenants.next_retry())
+                        .chain(self.holds.due())
+                        .min(),
                 );
             }
         };
@@ -327,6 +355,12 @@ impl Scheduler {
             report.outcomes.iter_mut().filter(blamed).for_each(|outcome| *outcome = Outcome::Pending);
         }
         let has_failed = report.error().is_some();
+        let is_retry = batch.items.first().is_some_and(|item| item.is_held);
+        if is_retry {
+            self.holds.retried(&batch.items, &report.outcomes, now);
+            batch.items.iter_mut().for_each(|item| item.is_held = false);
+        }
+        let has_held = report.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Held { .. }));
         let Report { outcomes, outage, is_temporary } = report;
         let Retried { settled, is_strike, is_probing } = match batch.retry {
             None => Retried { settled: self.settle_new_rows(batch, outcomes, now), ..Retried::default() },
@@ -334,7 +368,11 @@ impl Scheduler {
                 self.settle_retry(batch, place, Report { outcomes, outage: None, is_temporary }, now)
             }
         };
-        let is_progress = !settled.is_empty() || rows == 0;
+        if is_retry || has_held {
+            self.holds.settle(&mut self.lanes[0].ready);
+        }
+        // A hold has its own backoff, and must not pause the lane.
+        let is_progress = !settled.is_empty() || rows == 0 || has_held;
         if has_failed || settled.len() < rows {
             // Neither retries nor the rows that can show whether the target works may linger.
             self.filling_until = None;
@@ -383,7 +421,8 @@ impl Scheduler {
         for (at, ((item, mut ticket), outcome)) in items.into_iter().zip(tickets).zip(outcomes).enumerate() {
             match outcome {
                 Outcome::Delivered => settled.push(self.delivered(serial, ticket)),
-                Outcome::Skipped => settled.push((ticket, Ok(()))),
+                Outcome::Skipped | Outcome::Expired => settled.push((ticket, Ok(()))),
+                Outcome::Held { scopes, .. } => self.holds.hold((item, ticket), &scopes, now),
                 Outcome::Rejected(why) => settled.push(dead((item, failed(ticket, why)))),
                 Outcome::Failed(why) if unsettled_keys.insert(item.key.clone()) => {
                     // Rows before it in the batch were taken before the failure, and prove nothing.
@@ -440,7 +479,11 @@ impl Scheduler {
                 }
                 retried.settled.push(self.delivered(batch.serial, ticket));
             }
-            Outcome::Skipped | Outcome::Rejected(_) => {
+            Outcome::Held { scopes, .. } => {
+                self.holds.hold((item, ticket), &scopes, now);
+                self.lanes[lane].unpark(&key);
+            }
+            Outcome::Skipped | Outcome::Expired | Outcome::Rejected(_) => {
                 retried.settled.push(match outcome {
                     Outcome::Rejected(why) => dead((item, failed(ticket, why))),
                     _ => (ticket, Ok(())),

@@ -16,6 +16,8 @@ const SHARE_MIN_BYTES: usize = 64 << 10;
 const SHARE_OF_REST: usize = 8;
 /// What a small message and its row take in a window.
 pub(super) const ROW_BYTES_ESTIMATE: usize = 1 << 10;
+/// What a message that is done takes here and in its queue's reader.
+const DONE_BYTES: usize = 32;
 
 /// The memory of all windows of a node. Each can always hold one message.
 #[derive(Debug)]
@@ -44,9 +46,22 @@ impl Budget {
     }
 }
 
+enum Entry {
+    Open(Box<Slot>),
+    /// A message that waits only for its predecessors, and what it is charged until then.
+    Done {
+        bytes: usize,
+    },
+}
+
+impl Entry {
+    fn slot(&self) -> Option<&Slot> {
+        if let Self::Open(slot) = self { Some(slot) } else { None }
+    }
+}
+
 struct Slot {
     waiting: Waiting,
-    is_done: bool,
     /// Its rows that are not settled.
     open: usize,
     /// It has several rows, so those that were delivered must be remembered.
@@ -58,16 +73,8 @@ struct Slot {
 }
 
 impl Slot {
-    fn new(waiting: Waiting, is_done: bool) -> Self {
-        Self {
-            waiting,
-            is_done,
-            open: 0,
-            has_several_rows: false,
-            failures: Vec::new(),
-            row_bytes: 0,
-            permit: None,
-        }
+    fn new(waiting: Waiting) -> Self {
+        Self { waiting, open: 0, has_several_rows: false, failures: Vec::new(), row_bytes: 0, permit: None }
     }
 }
 
@@ -79,7 +86,9 @@ pub(super) struct Failed {
 }
 
 pub(super) struct Window {
-    slots: VecDeque<Slot>,
+    slots: VecDeque<Entry>,
+    /// Whether a message that is done makes room at once. Otherwise it stays charged, which bounds what a crash repeats.
+    pub frees_done: bool,
     /// The number of the first slot.
     first: u64,
     /// Messages before this one have been evaluated.
@@ -104,6 +113,7 @@ impl Window {
         let (slots, failed, budget) = (VecDeque::new(), VecDeque::new(), budget.clone());
         Self {
             slots,
+            frees_done: false,
             first: 0,
             evaluated: 0,
             failed,
@@ -129,7 +139,10 @@ impl Window {
     }
 
     fn slot(&mut self, number: u64) -> &mut Slot {
-        &mut self.slots[(number - self.first) as usize]
+        match &mut self.slots[(number - self.first) as usize] {
+            Entry::Open(slot) => slot,
+            Entry::Done { .. } => unreachable!("a message that is done has no rows"),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -165,13 +178,13 @@ impl Window {
             }
         }
         self.message_bytes += messages.iter().map(|waiting| waiting.arrival.size_bytes()).sum::<usize>();
-        self.slots.extend(messages.into_iter().map(|waiting| Slot::new(waiting, false)));
+        self.slots.extend(messages.into_iter().map(|waiting| Entry::Open(Box::new(Slot::new(waiting)))));
         self.charge();
     }
 
     /// The next message to make rows of, with its number, if there is room for rows.
     pub fn unevaluated(&mut self, limit: usize) -> Option<(u64, Waiting)> {
-        while self.slots.get((self.evaluated - self.first) as usize)?.is_done {
+        while self.slots.get((self.evaluated - self.first) as usize)?.slot().is_none() {
             self.evaluated += 1;
         }
         (self.row_bytes < limit).then(|| (self.evaluated, self.slot(self.evaluated).waiting.clone()))
@@ -192,8 +205,12 @@ impl Window {
         slot.waiting.is_matched = true;
         (slot.open, slot.row_bytes, slot.permit) = (rows, bytes, permit);
         let outcomes = rows + failures.len();
-        (slot.is_done, slot.has_several_rows, slot.failures) = (outcomes == 0, outcomes > 1, failures);
+        slot.has_several_rows = outcomes > 1;
+        slot.failures = failures;
         self.row_bytes += bytes;
+        if outcomes == 0 {
+            self.finish(self.evaluated);
+        }
         self.evaluated += 1;
         self.charge();
     }
@@ -244,7 +261,8 @@ impl Window {
     /// The oldest messages that are not done, up to about `max_bytes`.
     pub fn unfinished(&self, max_bytes: usize) -> Vec<(u64, Waiting)> {
         let mut bytes = 0;
-        let open = (self.first..).zip(&self.slots).filter(|(_, slot)| !slot.is_done);
+        let open =
+            (self.first..).zip(&self.slots).filter_map(|(number, entry)| Some((number, entry.slot()?)));
         let some = open.take_while(|(_, slot)| {
             let fits = bytes < max_bytes;
             bytes += slot.waiting.arrival.size_bytes();
@@ -254,22 +272,26 @@ impl Window {
     }
 
     pub fn finish(&mut self, number: u64) {
-        let slot = self.slot(number);
-        (slot.is_done, slot.permit, slot.waiting.delivered) = (true, None, None);
-        let freed = std::mem::take(&mut slot.row_bytes);
-        self.row_bytes -= freed;
+        let entry = &mut self.slots[(number - self.first) as usize];
+        let Entry::Open(slot) = entry else { return };
+        let size_bytes = slot.waiting.arrival.size_bytes();
+        let bytes = if self.frees_done { DONE_BYTES } else { size_bytes };
+        self.row_bytes -= slot.row_bytes;
+        self.message_bytes -= size_bytes - bytes;
+        *entry = Entry::Done { bytes };
         self.charge();
     }
 
     pub fn has_done(&self) -> bool {
-        self.slots.front().is_some_and(|slot| slot.is_done)
+        self.slots.front().is_some_and(|entry| entry.slot().is_none())
     }
 
     /// Removes the oldest messages as far as they are done, and returns how many.
     pub fn pop_done(&mut self) -> usize {
         let mut count = 0;
-        while let Some(slot) = self.slots.pop_front_if(|slot| slot.is_done) {
-            self.message_bytes -= slot.waiting.arrival.size_bytes();
+        while let Some(&Entry::Done { bytes }) = self.slots.front() {
+            self.slots.pop_front();
+            self.message_bytes -= bytes;
             count += 1;
         }
         self.first += count as u64;
@@ -280,8 +302,11 @@ impl Window {
 
     /// Forgets all rows. What is not done is evaluated again.
     pub fn rewind(&mut self) {
-        let slots = std::mem::take(&mut self.slots).into_iter();
-        self.slots = slots.map(|slot| Slot::new(slot.waiting, slot.is_done)).collect();
+        for entry in &mut self.slots {
+            if let Entry::Open(slot) = entry {
+                **slot = Slot::new(slot.waiting.clone());
+            }
+        }
         self.slots.shrink_to_fit();
         self.failed.clear();
         (self.evaluated, self.row_bytes) = (self.first, 0);
@@ -290,8 +315,9 @@ impl Window {
 
     /// Forgets all messages.
     pub fn clear(&mut self) {
-        let matched = self.slots.drain(..).filter(|slot| slot.waiting.is_matched && !slot.is_done);
+        let matched = self.slots.iter().filter_map(Entry::slot).filter(|slot| slot.waiting.is_matched);
         self.forgotten = matched.map(|slot| slot.waiting.id).collect();
+        self.slots.clear();
         self.message_bytes = 0;
         self.rewind();
     }
@@ -317,6 +343,13 @@ mod tests {
         (0..2).for_each(|_| window.evaluated(1, Vec::new(), 1, None));
         window.clear();
         window.extend((1..4).map(read).collect());
-        assert!(window.slots.iter().map(|slot| slot.waiting.is_matched).eq([true, false, false]));
+        assert!(
+            window
+                .slots
+                .iter()
+                .filter_map(Entry::slot)
+                .map(|slot| slot.waiting.is_matched)
+                .eq([true, false, false])
+        );
     }
 }

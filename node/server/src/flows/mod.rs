@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use broker::{Broker, Published, UNDELIVERABLE};
-use connectors::{Reach, Sealer, Secrets};
+use connectors::{Position, Reach, Sealer, Secrets};
 use flows::{FlowIdentity, FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
@@ -212,11 +212,12 @@ impl Publish for Publisher {
         &self,
         message: Arc<Message>,
         position: Option<RunPosition>,
+        link_position: Option<Position>,
     ) -> BoxFuture<'static, Result<(), NotPublished>> {
         if self.0.node.is_undeliverable(message.topic()) {
             return Box::pin(std::future::ready(Err(NotPublished::Never(UNDELIVERABLE.to_owned()))));
         }
-        let published = self.0.publisher.publish_in_run(message, position);
+        let published = self.0.publisher.publish_once(message, position, link_position);
         Box::pin(async move {
             match published.await {
                 Ok(Published { reason: ReasonCode::NotAuthorized, .. }) => Err(NotPublished::Never(

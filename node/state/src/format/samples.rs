@@ -488,6 +488,17 @@ pub(super) fn samples_since_0_4() -> Samples {
                 expected_offset: Some(0),
             },
         ),
+        (
+            "SiteHold",
+            Command::Site(crate::SiteCommand::Hold { client: "c".into(), scopes: vec![1], attempt: 2 }),
+        ),
+        (
+            "LinkedPublish",
+            Command::Publish(Publish {
+                link: Some(Box::new(crate::LinkedPublish::Unsequenced)),
+                ..Publish::new(message())
+            }),
+        ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

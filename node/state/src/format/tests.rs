@@ -78,6 +78,8 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("PublishInRun", release::V0_3, release::V0_4),
         ("FlowMove", release::V0_3, release::V0_4),
         ("ConditionalAppend", release::V0_3, release::V0_4),
+        ("SiteHold", release::V0_3, release::V0_4),
+        ("LinkedPublish", release::V0_3, release::V0_4),
         ("FlushOfClient", release::V0_3, release::V0_4),
     ] {
         let command = sample(name);

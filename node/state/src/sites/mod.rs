@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mqtt::tenant;
 use serde::{Deserialize, Serialize};
-use site_link::{Offer, Position, Release, Role, Scope, stable_hash};
+use site_link::{Offer, Position, Received, Release, Role, Scope, stable_hash};
 
 use self::endpoint::{Endpoint, OutdatedTopics, SessionChoice};
 use self::holds::Holds;
@@ -130,6 +130,12 @@ impl Sites {
     /// Whether this cluster has published the message at this position of a client's site.
     pub fn has_received(&self, client: &str, position: Position) -> bool {
         self.of_client(client).is_some_and(|site| site.positions.contains(position))
+    }
+
+    /// What this cluster has published of a client's site, from a position on.
+    pub fn received_from(&self, client: &str, from: Position, max_ranges: usize) -> Received {
+        let ranges = self.of_client(client).into_iter().flat_map(|site| site.positions.ranges_from(from));
+        Received { sequence: from.sequence, ranges: ranges.take(max_ranges).cloned().collect() }
     }
 
     /// Whether a connection can attach. A tenant or a user gets at most as many endpoints as it leaves to the others.

@@ -19,10 +19,15 @@ pub(crate) struct Positions {
 }
 
 impl Positions {
-    pub(crate) fn contains(&self, Position { sequence, index }: Position) -> bool {
-        self.sequences.iter().rfind(|(id, _)| *id == sequence).is_some_and(|(_, ranges)| {
-            let at = ranges.partition_point(|range| *range.end() < index);
-            ranges.get(at).is_some_and(|range| range.contains(&index))
+    pub(crate) fn contains(&self, position: Position) -> bool {
+        self.ranges_from(position).next().is_some_and(|range| range.contains(&position.index))
+    }
+
+    /// The ranges of a sequence that end at this position or later.
+    pub(crate) fn ranges_from(&self, from: Position) -> impl Iterator<Item = &RangeInclusive<u64>> {
+        let found = self.sequences.iter().rfind(|(id, _)| *id == from.sequence).into_iter();
+        found.flat_map(move |(_, ranges)| {
+            ranges.range(ranges.partition_point(|range| *range.end() < from.index)..)
         })
     }
 

@@ -48,6 +48,7 @@ mod replaying;
 mod restoring;
 mod retained_owners;
 mod shares;
+mod sites;
 mod stall;
 mod store;
 mod streams;

@@ -1,0 +1,212 @@
+//! What a bridge between two Rookery clusters adds to plain MQTT. The center has TLS, a user and the ACL of the guide.
+
+use std::fs;
+use std::ops::Range;
+use std::time::Duration;
+
+use cluster_tests::backlog::connect;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::faults::DelayProxy;
+use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
+use cluster_tests::servers::PASSWORD;
+use cluster_tests::wait::eventually;
+
+use crate::flows::{ARRIVES, Secrets, status};
+use crate::site_bridge::{count, drain, run};
+use crate::streams::{get, subscriber};
+
+struct Center {
+    cluster: Cluster,
+    secrets: Secrets,
+    cable: DelayProxy,
+    backend: Client,
+}
+
+impl Center {
+    fn start(round_trip: Duration) -> Self {
+        let cluster = Cluster::start(1);
+        for command in [
+            "users add site",
+            "users add backend",
+            "rules add allow user backend any # $stream/all $worker/#",
+            "rules add allow user site publish,retain s/plant/+/+ bridges/s",
+            "rules add allow user site subscribe cmd/#",
+            "stream add all s/#",
+        ] {
+            run(cluster.api(1), command, PASSWORD);
+        }
+        let secrets = Secrets::new();
+        secrets.add("ca", &fs::read_to_string(cluster.ca_file()).expect("the CA"));
+        let cable = DelayProxy::start(cluster.tls(1), round_trip).expect("a proxy");
+        let backend = connect(cluster.mqtt(1), &Options::v5("backend").user("backend", PASSWORD));
+        Self { cluster, secrets, cable, backend }
+    }
+
+    /// A new site, and a device there that subscribes to commands. Only the fallback address leads to the center.
+    fn add_site(&self) -> (Cluster, Client) {
+        let site = Cluster::start_with(1, &self.secrets.config());
+        run(site.api(1), "stream add commands cmd/#", "");
+        let device = subscriber(site.mqtt(1), &Options::v5("device"), "cmd/#", 1);
+        let url = format!("mqtts://site:${{secret.database}}@{}", site.api(1));
+        let options = format!("--with ca=ca --with fallback={}", self.cable.address());
+        let filters = "--up plant/# --prefix s/ --when-full refuse --down cmd/#";
+        run(site.api(1), &format!("bridge add s {url} {options} {filters}"), "");
+        (site, device)
+    }
+
+    /// As [`Self::add_site`], once messages pass in both directions.
+    fn link_site(&mut self) -> (Cluster, Client) {
+        self.backend.retain("cmd/hello", "hello", 1).expect("PUBACK");
+        let (site, mut device) = self.add_site();
+        assert_eq!(next(&mut device), "hello");
+        publish(&mut device, "plant/hello/0", 0..1);
+        drain(&site);
+        (site, device)
+    }
+
+    fn subscribe(&self, filter: &str) -> Client {
+        subscriber(self.cluster.mqtt(1), &Options::v5(filter).user("backend", PASSWORD), filter, 1)
+    }
+
+    fn stored(&self) -> u64 {
+        get(self.cluster.api(1), "streams/all")["messages"].as_u64().expect("a count")
+    }
+}
+
+#[track_caller]
+fn next(client: &mut Client) -> String {
+    client.recv(ARRIVES).expect("a message").text()
+}
+
+#[track_caller]
+fn publish(client: &mut Client, topic: &str, numbers: Range<u32>) {
+    for number in numbers {
+        assert!(client.publish(topic, number.to_string(), 1).expect("PUBACK") < 0x80);
+    }
+}
+
+#[track_caller]
+fn receive(client: &mut Client, numbers: Range<u32>) {
+    for number in numbers {
+        assert_eq!(next(client), number.to_string());
+    }
+}
+
+#[test]
+fn lost_acknowledgements_and_a_crash_repeat_nothing_in_either_direction() {
+    let mut center = Center::start(Duration::from_millis(400));
+    let (mut site, mut device) = center.link_site();
+    let mut watcher = center.subscribe("s/#");
+    center.cable.set_cut(true);
+    publish(&mut device, "plant/oven/1", 0..1);
+    publish(&mut center.backend, "cmd/valve", 0..1);
+    center.cable.set_cut(false);
+    let reading = watcher.recv(ARRIVES).expect("the reading");
+    receive(&mut device, 0..1);
+    center.cable.set_cut(true);
+    center.cluster.kill9(1);
+    site.kill9(1);
+
+    center.cluster.restart(1);
+    site.restart(1);
+    center.cable.set_cut(false);
+    publish(&mut center.subscribe("unused"), "cmd/valve", 1..2);
+    let mut commands = subscriber(site.mqtt(1), &Options::v5("reader"), "$stream/commands@earliest", 1);
+    assert_eq!(commands.texts(3, ARRIVES).expect("the commands"), ["hello", "0", "1"]);
+    drain(&site);
+    assert_eq!(center.stored(), 2);
+    let names: Vec<_> = reading.props.user().into_iter().map(|(name, _)| name).collect();
+    assert_eq!(names, ["rookery-origin-id", "rookery-origin-time", "rookery-hops", "rookery-seal"]);
+}
+
+#[test]
+fn refusals_hold_only_their_topics_and_keep_the_order_of_a_key() {
+    const ORDERS: u32 = 40;
+    let mut center = Center::start(Duration::from_millis(10));
+    run(center.cluster.api(1), "queue add stuck s/plant/print/+ --max-messages 1 --order-by publisher", "");
+    run(center.cluster.api(1), "queue add orders s/plant/till/+ --max-messages 5 --order-by level:3", "");
+    let (site, mut device) = center.link_site();
+    let mut watcher = center.subscribe("s/plant/oven/+");
+    for number in 0..ORDERS {
+        for topic in ["plant/print/1", &format!("plant/till/{}", number % 7), "plant/denied", "plant/oven/1"]
+        {
+            publish(&mut device, topic, number..number + 1);
+        }
+    }
+    receive(&mut watcher, 0..ORDERS);
+    eventually("denials are dead letters", ARRIVES, || {
+        (count(&site, "dead_letters") == u64::from(ORDERS)).then_some(())
+    });
+
+    let mut worker = center.subscribe("$worker/orders/#");
+    for number in 0..ORDERS + 5 {
+        let job = worker.recv(ARRIVES).expect("a job");
+        assert_eq!(job.text(), number.to_string());
+        worker.publish(&format!("{}/done", job.topic), "", 1).expect("PUBACK");
+        // The site does not know that a new topic has the same key.
+        publish(&mut device, &format!("plant/till/new-{number}"), ORDERS + number..ORDERS + number + 1);
+    }
+}
+
+#[test]
+fn messages_expire_while_the_link_stalls() {
+    let mut center = Center::start(Duration::ZERO);
+    let (site, mut device) = center.link_site();
+    let mut watcher = center.subscribe("s/#");
+    let expiring = |seconds| Props::default().with(prop::MESSAGE_EXPIRY_S, Prop::U32(seconds));
+    center.cable.set_cut(true);
+    for (payload, seconds, qos) in [("stale", 1, 0), ("stale", 1, 1), ("fresh", 600, 1)] {
+        center.backend.publish_with("cmd/door", payload, qos, false, expiring(seconds)).expect("sent");
+        device.publish_with("plant/door/1", payload, qos, false, expiring(seconds)).expect("sent");
+    }
+    eventually("time passes", ARRIVES, || (count(&site, "oldest_ms") > 3_500).then_some(()));
+    center.cable.set_cut(false);
+    for (client, flow) in [(&mut device, "s-down"), (&mut watcher, "s-up")] {
+        let message = client.recv(ARRIVES).expect("a message");
+        assert_eq!(message.text(), "fresh");
+        assert!(matches!(message.props.number(prop::MESSAGE_EXPIRY_S), Some(500..600)), "{message:?}");
+        eventually("the drops are counted", ARRIVES, || {
+            (status(site.api(1), flow)["dropped"] == 2).then_some(())
+        });
+    }
+}
+
+#[test]
+fn retained_changes_at_qos_0_survive_an_outage() {
+    let mut center = Center::start(Duration::ZERO);
+    let (mut site, mut device) = center.link_site();
+    center.backend.retain("cmd/limit", "old", 0).expect("sent");
+    let setting = device.recv(ARRIVES).expect("the setting");
+    assert_eq!((setting.text().as_str(), setting.qos), ("old", 0));
+    site.kill9(1);
+    for (topic, payload, qos) in [("cmd/limit", "older", 1), ("cmd/limit", "new", 0), ("cmd/hello", "", 0)] {
+        center.backend.retain(topic, payload, qos).expect("sent");
+    }
+    site.restart(1);
+    eventually("the site converges", ARRIVES, || {
+        let mut reader = subscriber(site.mqtt(1), &Options::v5("reader"), "cmd/#", 1);
+        (next(&mut reader) == "new" && reader.quiet().expect("a connection")).then_some(())
+    });
+}
+
+#[test]
+fn a_replacement_gets_the_queued_commands_and_a_live_namesake_takes_none() {
+    let mut center = Center::start(Duration::ZERO);
+    let (mut old, _) = center.link_site();
+    center.backend.retain("cmd/hello", "", 1).expect("PUBACK");
+    old.kill9(1);
+    publish(&mut center.backend, "cmd/valve", 0..5);
+    let (replacement, mut device) = center.add_site();
+    while next(&mut device) != "0" {}
+    receive(&mut device, 1..5);
+
+    let (namesake, mut other_device) = center.link_site();
+    assert_eq!(next(&mut device), "hello");
+    publish(&mut center.backend, "cmd/valve", 5..10);
+    for (site, device) in [(&replacement, &mut device), (&namesake, &mut other_device)] {
+        receive(device, 5..10);
+        publish(device, "plant/oven/1", 0..5);
+        drain(site);
+    }
+    assert_eq!(center.stored(), 12);
+}
