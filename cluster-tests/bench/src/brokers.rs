@@ -89,7 +89,7 @@ pub fn on_slow_disk(name: &str) -> String {
 pub struct Peer {
     pub name: String,
     pub nodes: usize,
-    program: PathBuf,
+    pub program: PathBuf,
     arguments: String,
     files: &'static [(&'static str, &'static str)],
     /// Replaces `{sync}`.

@@ -1,6 +1,7 @@
 //! The scenarios of the `bench` program. Each prints Markdown tables and returns the limits that were exceeded.
 
 mod backlog;
+mod bridge;
 mod brokers;
 mod cold_start;
 mod compare;
@@ -91,6 +92,8 @@ enum Scenario {
     Curves(curves::Args),
     /// Throughput of flows to real servers (5 minutes), and their CPU and memory overhead.
     Flows(flows::Args),
+    /// A site bridge on a cellular link: bytes, drain time and idle traffic; a center with 200 sites (7 minutes).
+    Bridge(bridge::Args),
     /// The cost of 20 subscriptions per client: auto-subscribe compared with SUBSCRIBE.
     Presubscription(presubscription::Args),
     /// A load process of `sockets`.
@@ -178,6 +181,7 @@ fn run(scenario: Scenario) -> Failures {
         Scenario::Queues(args) => return queues::run(&args),
         Scenario::Isolation(args) => return isolation::run(&args),
         Scenario::Flows(args) => return flows::run(&args),
+        Scenario::Bridge(args) => return bridge::run(&args),
         Scenario::Presubscription(args) => return presubscription::run(&args),
         Scenario::Growth(args) => growth::run(&args)?,
         Scenario::Curves(args) => curves::run(&args)?,

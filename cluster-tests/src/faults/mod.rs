@@ -3,6 +3,7 @@
 //! container.
 
 mod caller;
+mod cellular;
 mod container;
 mod delay;
 mod disk;
@@ -13,6 +14,7 @@ mod slow_disk;
 mod wall_clock;
 
 pub use caller::Callers;
+pub use cellular::{CellularLink, HEADER_BYTES};
 pub use container::{Container, ContainerLimits};
 pub use delay::DelayProxy;
 pub use disk::SmallDisk;
