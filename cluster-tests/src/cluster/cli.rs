@@ -18,6 +18,16 @@ pub fn binary() -> PathBuf {
     given.unwrap_or_else(|| crate::tools::built("rookery"))
 }
 
+/// The binary of the previous release, from `ROOKERY_PREVIOUS_BIN`.
+///
+/// # Panics
+/// When the variable is not set.
+pub fn previous_release() -> PathBuf {
+    let path = std::env::var_os("ROOKERY_PREVIOUS_BIN");
+    path.expect("ROOKERY_PREVIOUS_BIN is not set: set it to the output of cluster-tests/previous-release")
+        .into()
+}
+
 /// Exit code and output of a command.
 #[derive(Debug)]
 pub struct CommandOutput {

@@ -14,6 +14,7 @@ use super::links::{LinkState, forward};
 #[derive(Debug)]
 pub struct DelayProxy {
     address: SocketAddr,
+    server: watch::Sender<SocketAddr>,
     link: watch::Sender<LinkState>,
     _runtime: Runtime,
 }
@@ -27,18 +28,25 @@ impl DelayProxy {
         let address = listener.local_addr()?;
         let link = watch::Sender::new(LinkState { delay: round_trip / 2, ..LinkState::default() });
         let state = link.subscribe();
+        let (server, current_server) = watch::channel(server);
         runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
+                let server = *current_server.borrow();
                 // Unbounded: a pipeline of small writes would exhaust any fixed number of chunks within the delay.
                 tokio::spawn(forward(client, server, [state.clone(), state.clone()], Semaphore::MAX_PERMITS));
             }
         });
-        Ok(DelayProxy { address, link, _runtime: runtime })
+        Ok(DelayProxy { address, server, link, _runtime: runtime })
     }
 
     /// A cut link carries nothing, and closes no connection.
     pub fn set_cut(&self, is_cut: bool) {
         self.link.send_modify(|link| link.open = !is_cut);
+    }
+
+    /// Forwards new connections to another server.
+    pub fn redirect(&self, server: SocketAddr) {
+        self.server.send_replace(server);
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -40,6 +40,12 @@ impl World {
                 self.copy_valves();
             }
             Action::Reuse => REUSED.into_iter().for_each(|kind| self.recreate(kind)),
+            Action::Replace => self.replace_site(),
+            Action::Upgrade => self.upgrade_site(),
+            Action::CenterCrash => self.crash_center(),
+            Action::CenterPromote => self.lose_center(None),
+            Action::CenterRollback => self.lose_center(before_this_step),
+            Action::CenterHandover => self.hand_over_center(),
         }
     }
 

@@ -4,11 +4,11 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use super::center::ADD_QUEUE;
 use super::load::publish_foreign;
 use super::plan::Fault;
 use super::promise::{Health, SLACK_MS};
 use super::region::{Region, Role, command};
-use super::sink::Kind;
 use super::world::{PROBE_INTERVAL, World};
 use crate::cluster::AGREE_TIMEOUT;
 use crate::servers::Answer;
@@ -22,7 +22,7 @@ const STALE_TIMEOUT: Duration = Duration::from_secs(100);
 /// As with a hardware clock that is set to local time.
 const CLOCK_STEP_S: i32 = 7_200;
 /// How long the load runs under a new fault: enough for a segment, and for rows in every node's buffer.
-const EXPOSURE: Duration = Duration::from_millis(1_200);
+pub(super) const EXPOSURE: Duration = Duration::from_millis(1_200);
 /// Unlike with a 503, all rows wait, and none becomes a dead letter when the webhook recovers.
 const TOO_MANY_REQUESTS: u16 = 429;
 
@@ -33,6 +33,9 @@ pub(super) struct ActiveFaults {
     pub is_noticed: bool,
     /// The current primary writes to another directory than the standby reads.
     pub is_diverted: bool,
+    pub is_queue_limited: bool,
+    /// The publishers of refused messages. They outlast the refusal, so that new messages race with held ones.
+    pub publishers: Vec<Worker<()>>,
     staging: Option<Staging>,
 }
 
@@ -40,8 +43,6 @@ pub(super) struct ActiveFaults {
 struct Staging {
     publisher: Worker<()>,
     region: Region,
-    /// The last checkpoint before it started.
-    since_ms: u64,
 }
 
 impl World {
@@ -53,9 +54,19 @@ impl World {
             Fault::Cloned => self.damage_archive(World::start_clone, NOTICE_TIMEOUT),
             Fault::ClockAhead => self.step_clock(CLOCK_STEP_S),
             Fault::ClockBehind => self.step_clock(-CLOCK_STEP_S),
+            Fault::Denied => self.publish_denied(),
+            Fault::QueueFull => self.fill_queue(),
+            Fault::CenterNodeDown => {
+                let node = self.serving_center_node();
+                self.kill_center_node(node);
+            }
+            Fault::CenterLeaderDown => {
+                let leader = self.center.region.cluster.leader();
+                self.kill_center_node(leader);
+            }
             Fault::Outage => {
                 self.hook.answer(Answer::Status(TOO_MANY_REQUESTS));
-                self.uplink.set_cut(true);
+                self.center.cut_uplinks();
                 wait::pass(EXPOSURE);
             }
             Fault::LeaderDown => {
@@ -74,8 +85,12 @@ impl World {
     /// Can be repeated. A fault of a primary that was replaced meanwhile has ended with it.
     pub fn lift_faults(&mut self) {
         self.hook.answer(Answer::Status(204));
-        self.uplink.set_cut(false);
+        self.center.heal_uplinks();
         self.stop_clone();
+        self.center.region.cluster.start_all();
+        if std::mem::take(&mut self.faults.is_queue_limited) {
+            command(self.center.api(), ADD_QUEUE);
+        }
         if std::mem::take(&mut self.faults.is_diverted) {
             self.primary.remount(&self.archive);
         }
@@ -143,20 +158,18 @@ impl World {
         within(AGREE_TIMEOUT, || (node.answers("/readyz") || !node.running()).then_some(()));
         let publisher = publish_foreign(region.cluster.mqtt(1), "staging/test");
         wait::pass(EXPOSURE);
-        let since_ms = self.checkpoints.last().map_or(0, |checkpoint| checkpoint.at_ms);
-        self.faults.staging = Some(Staging { publisher, region, since_ms });
         self.load.direct_to(self.primary.cluster.mqtt_all());
+        if region.cluster.is_ready() {
+            self.audit_clone(&mut region);
+        }
+        self.faults.staging = Some(Staging { publisher, region });
     }
 
     pub fn stop_clone(&mut self) {
-        let Some(Staging { publisher, mut region, since_ms }) = self.faults.staging.take() else { return };
+        let Some(Staging { publisher, mut region }) = self.faults.staging.take() else { return };
         region.destroy();
         publisher.stop();
         self.former.push(region);
-        if self.faults.is_noticed {
-            // The center cannot tell the two bridges apart, so the clone may have consumed commands.
-            self.sink(Kind::BridgeDown).account.waive(since_ms..=wall_ms());
-        }
     }
 
     fn step_clock(&mut self, offset_s: i32) {

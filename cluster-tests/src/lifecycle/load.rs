@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::center::backend;
 use super::ledger::{Ledger, Message, Origin};
 use crate::mqtt::{self, AckKind, Client, Options, Prop, Publish, prop};
 use crate::wait::{self, eventually, wall_ms};
@@ -16,6 +17,9 @@ const FOREIGN: &str = r#"{"n":null}"#;
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(20);
 /// QoS 1 publishers move to the next node after this many messages, so that every node buffers rows.
 const MESSAGES_PER_CONNECTION: usize = 5;
+/// Each login at the center costs a password hash.
+const COMMANDS_PER_CONNECTION: usize = 200;
+const METER_TOPIC: &str = "orders/meter";
 /// The QoS 2 publisher cycles through few packet IDs, so that it soon reuses one that a restored session remembers.
 const PACKET_IDS: u16 = 8;
 /// Outlasts a clock step.
@@ -37,7 +41,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 struct Shared {
-    center: SocketAddr,
+    center: Mutex<Vec<SocketAddr>>,
+    clone: Mutex<Vec<SocketAddr>>,
     /// The nodes of the primary. Empty while the load is paused.
     site: Mutex<Vec<SocketAddr>>,
     ledger: Mutex<Ledger>,
@@ -47,9 +52,15 @@ struct Shared {
 impl Shared {
     fn connect(&self, origin: Origin, turn: usize, options: &Options) -> Option<Client> {
         wait::pause();
-        let site = lock(&self.site).clone();
-        let node = site[turn.checked_rem(site.len())?];
-        Client::connect(if origin == Origin::Site { node } else { self.center }, options).ok()
+        if self.is_paused() {
+            return None;
+        }
+        let nodes = match origin {
+            Origin::Site | Origin::Task | Origin::Denied => lock(&self.site).clone(),
+            Origin::Center => lock(&self.center).clone(),
+            Origin::Clone => lock(&self.clone).clone(),
+        };
+        Client::connect(nodes[turn.checked_rem(nodes.len())?], options).ok()
     }
 
     fn is_paused(&self) -> bool {
@@ -60,8 +71,7 @@ impl Shared {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn acknowledge(&self, number: u64, origin: Origin, sent_ms: u64) {
-        let message = Message { origin, sent_ms, acked_ms: wall_ms() };
+    fn acknowledge(&self, number: u64, message: Message) {
         lock(&self.ledger).insert(number, message);
     }
 }
@@ -74,9 +84,10 @@ pub(super) struct Load {
 
 impl Load {
     /// Starts paused.
-    pub fn start(center: SocketAddr) -> Self {
+    pub fn start(center: Vec<SocketAddr>) -> Self {
         let shared = Arc::new(Shared {
-            center,
+            center: Mutex::new(center),
+            clone: Mutex::default(),
             site: Mutex::default(),
             ledger: Mutex::default(),
             next_number: AtomicU64::new(0),
@@ -86,11 +97,26 @@ impl Load {
             Worker::spawn(move |stop| publish(&shared, stop))
         };
         let publishers = [
-            spawn(|shared, stop| publish_at_qos_1(shared, stop, Origin::Site, "orders/shop")),
-            spawn(|shared, stop| publish_at_qos_1(shared, stop, Origin::Center, "commands/site")),
+            spawn(|shared, stop| publish_at_qos_1(shared, stop, Origin::Site)),
+            spawn(|shared, stop| publish_at_qos_1(shared, stop, Origin::Center)),
             spawn(publish_at_qos_2),
         ];
         Load { shared, _publishers: publishers }
+    }
+
+    /// Starts another QoS 1 publisher, which runs until it is dropped.
+    pub fn add_publisher(&self, origin: Origin) -> Worker<()> {
+        let shared = self.shared.clone();
+        Worker::spawn(move |stop| publish_at_qos_1(&shared, stop, origin))
+    }
+
+    pub fn add_clone_publisher(&self, node: SocketAddr) -> Worker<()> {
+        *lock(&self.shared.clone) = vec![node];
+        self.add_publisher(Origin::Clone)
+    }
+
+    pub fn direct_commands_to(&self, nodes: Vec<SocketAddr>) {
+        *lock(&self.shared.center) = nodes;
     }
 
     pub fn pause(&self) {
@@ -113,17 +139,37 @@ impl Load {
     }
 }
 
+/// The topics that a QoS 1 publisher cycles through, each with its ordering key.
+fn topics(origin: Origin) -> &'static [(&'static str, &'static str)] {
+    match origin {
+        Origin::Site => &[("orders/shop", "shop")],
+        Origin::Center => &[("commands/site", "site")],
+        Origin::Task => {
+            &[("tasks/a/open", "a"), ("tasks/b/open", "b"), ("tasks/a/close", "a"), ("tasks/b/close", "b")]
+        }
+        Origin::Denied => &[("logs/debug", "debug")],
+        Origin::Clone => &[("samples/clone", "clone")],
+    }
+}
+
 /// Never repeats a message, so that a retry cannot hide a loss.
-fn publish_at_qos_1(shared: &Shared, stop: &Stop, origin: Origin, topic: &str) {
+fn publish_at_qos_1(shared: &Shared, stop: &Stop, origin: Origin) {
+    let is_central = origin == Origin::Center;
+    let options = if is_central { backend("publisher") } else { Options::v5(&format!("{origin:?}")) };
+    let count = if is_central { COMMANDS_PER_CONNECTION } else { MESSAGES_PER_CONNECTION };
     for turn in (0..usize::MAX).take_while(|_| !stop.is_requested()) {
-        let Some(mut client) = shared.connect(origin, turn, &Options::v5("publisher")) else { continue };
-        for _ in 0..MESSAGES_PER_CONNECTION {
+        let Some(mut client) = shared.connect(origin, turn, &options) else { continue };
+        for &(topic, key) in topics(origin).iter().cycle().take(count) {
+            if stop.is_requested() || shared.is_paused() {
+                break;
+            }
             let number = shared.take_number();
             let sent_ms = wall_ms();
             if !client.publish(topic, payload(number), 1).is_ok_and(|code| code < 0x80) {
                 break;
             }
-            shared.acknowledge(number, origin, sent_ms);
+            shared
+                .acknowledge(number, Message { origin, sent_ms, acked_ms: wall_ms(), key, is_resent: false });
             wait::pass(PUBLISH_INTERVAL);
         }
     }
@@ -164,12 +210,19 @@ impl Meter {
             has_pubrec: false,
         });
         if !message.has_pubrec {
-            let topic = "orders/meter".to_owned();
+            let topic = METER_TOPIC.to_owned();
             let payload = payload(message.number).into_bytes();
             client.send_publish(&Publish { topic, payload, qos: 2, dup, id, ..Publish::default() })?;
             message.has_pubrec = client.await_ack(AckKind::PubRec, id)? < 0x80;
             if message.has_pubrec {
-                shared.acknowledge(message.number, Origin::Site, message.sent_ms);
+                let acknowledged = Message {
+                    origin: Origin::Site,
+                    sent_ms: message.sent_ms,
+                    acked_ms: wall_ms(),
+                    key: METER_TOPIC,
+                    is_resent: dup,
+                };
+                shared.acknowledge(message.number, acknowledged);
             }
             // Pausing here makes almost every backup and segment end between a PUBREC and its PUBREL.
             wait::pass(PUBLISH_INTERVAL);

@@ -2,17 +2,21 @@
 //! reused names, in any order and under load.
 //!
 //! There is one invariant: every acknowledged message is at each of its destinations, or a command or an alarm had said
-//! that it might not be. A destination that has a wrong date for it, or somebody else's messages, violates it too.
+//! that it might not be. A destination that has a wrong date for it, or somebody else's messages, violates it too,
+//! and so does a bridge that repeats or reorders it.
 //!
 //! ```text
 //! plan      the steps of a seed: an action each, under any number of faults
 //! world     the clusters and targets, and the course of a step;  region: one cluster;  load: the publishers
 //! faults    what is broken during a step;  actions, recovery: what the operator does
+//! bridge    the actions and faults that are aimed at the bridge;  center: the cluster at its other end
 //! promise   what a status and a restore have claimed, and so which loss they have announced
 //! ledger    what was acknowledged, and what a destination owes;  sink: creates and reads a destination
 //! ```
 
 mod actions;
+mod bridge;
+mod center;
 mod faults;
 mod ledger;
 mod load;
@@ -35,7 +39,7 @@ pub const PLAN_VARIABLE: &str = "ROOKERY_LIFECYCLE_PLAN";
 /// When the invariant was violated, or a step could not be completed.
 pub fn run(plan: &Plan) {
     let _replay = ReplayHint(plan);
-    let mut world = World::start(plan.nodes);
+    let mut world = World::start(plan);
     let mut violations = Vec::new();
     for (number, step) in (1..).zip(&plan.steps) {
         eprintln!("==== step {number}: {step}");

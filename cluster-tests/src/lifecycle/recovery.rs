@@ -18,7 +18,7 @@ use crate::wait::{self, wall_ms, within};
 /// A handover may wait for the targets of flows, so their outage ends after this time.
 const HANDOVER_OUTAGE: Duration = Duration::from_secs(5);
 /// How long the old cluster serves after its backup, and how long the site is then down while commands queue up.
-const DOWNTIME: Duration = Duration::from_millis(300);
+pub(super) const DOWNTIME: Duration = Duration::from_millis(300);
 /// How long a drill runs, which is its chance to contact the center or the webhook. A bridge reports every 5 s.
 const DRILL_DURATION: Duration = Duration::from_secs(6);
 
@@ -50,7 +50,7 @@ impl World {
             let handover = scope.spawn(attempt);
             if within(HANDOVER_OUTAGE, || handover.is_finished().then_some(())).is_none() {
                 self.hook.answer(Answer::Status(204));
-                self.uplink.set_cut(false);
+                self.center.heal_uplinks();
             }
             handover.join().expect("the handover does not panic")
         });
@@ -112,23 +112,26 @@ impl World {
         self.stop_clone();
         let ended_ms = wall_ms();
 
-        // A cluster that is restored from a file needs an archive of its own.
-        self.archive = self.fresh_path("archive");
-        self.onsets.damage_ms = None;
-        let nodes = self.primary.cluster.len();
-        let mut successor = Region::spawned(nodes, &self.archive, Role::AwaitsBackup);
+        self.start_new_archive();
+        let mut successor = Region::spawned(self.primary.cluster.len(), &self.archive, Role::AwaitsBackup);
         command(successor.api(), &format!("cluster init --wait --restore {}", file.display()));
-        let mut standby =
-            std::mem::replace(&mut self.standby, Region::spawned(nodes, &self.archive, Role::Standby));
-        standby.destroy();
-        self.former.push(standby);
         self.replace_primary(successor);
         self.waive_loss(began_ms, ended_ms);
     }
 
+    /// Replaces the archive and the standby. Only a promoted cluster can continue its predecessor's archive.
+    pub fn start_new_archive(&mut self) {
+        self.archive = self.fresh_path("archive");
+        self.onsets.damage_ms = None;
+        let standby = Region::spawned(self.standby.cluster.len(), &self.archive, Role::Standby);
+        let mut old = std::mem::replace(&mut self.standby, standby);
+        old.destroy();
+        self.former.push(old);
+    }
+
     /// Restores the archive on a scratch node. Its stream must be as promised, and it must contact nobody.
     pub fn drill(&mut self, moment_ms: Option<u64>) {
-        let center_api = self.center.api(1);
+        let center_api = self.center.api();
         let earlier_reports = read_stream(center_api, "reports").len();
         let mut scratch = Region::spawned(1, &self.archive, Role::Standby);
         let before = self.assurance();
@@ -180,31 +183,40 @@ impl World {
         }
     }
 
-    /// The successor must serve with the nodes that it has now.
     fn replace_primary(&mut self, successor: Region) {
+        self.install_primary(successor);
+        self.load.direct_to(self.primary.cluster.mqtt_all());
+    }
+
+    /// The successor must serve with the nodes that it has now.
+    pub fn install_primary(&mut self, successor: Region) {
         let mut old = std::mem::replace(&mut self.primary, successor);
         old.destroy();
         self.former.push(old);
         self.faults.is_diverted = false;
+        self.setting_copies = None;
         self.primary.wait_ready();
-        self.load.direct_to(self.primary.cluster.mqtt_all());
     }
 
     /// Excuses what the old primary accepted from `from_ms` until its end.
     fn waive_loss(&mut self, from_ms: u64, ended_ms: u64) {
         // The bridge may have fetched a command long after the center acknowledged it.
-        let audited = self.checkpoints.iter().rfind(|checkpoint| checkpoint.audited_ms < from_ms);
-        let commands_from_ms = audited.map_or(0, |checkpoint| checkpoint.at_ms);
+        let fetched = self.delivered_before(from_ms)..=self.center.last_contact_ms(ended_ms);
         for sink in &mut self.sinks {
-            let start_ms = match sink.kind {
+            let period = match sink.kind {
                 // Only a lossless promotion covers local buffers.
-                Kind::NodeFlow => 0,
-                Kind::BridgeDown => commands_from_ms,
-                Kind::Stream | Kind::WorkQueue | Kind::Session | Kind::ClusterFlow | Kind::BridgeUp => {
-                    from_ms
-                }
+                Kind::NodeFlow => 0..=ended_ms,
+                Kind::BridgeDown => fetched.clone(),
+                Kind::CloneUp => continue,
+                Kind::Stream
+                | Kind::WorkQueue
+                | Kind::Session
+                | Kind::ClusterFlow
+                | Kind::BridgeUp
+                | Kind::Tasks
+                | Kind::DeadLetters => from_ms..=ended_ms,
             };
-            sink.account.waive(start_ms..=ended_ms);
+            sink.account.waive(period);
         }
     }
 
@@ -220,7 +232,11 @@ impl World {
 
 /// Runs `rookery archive VERB` as an operator would: for the moment, else for the end of the archive, else with `--force`.
 /// The error is the last refusal.
-fn restore_archive(api: SocketAddr, verb: &str, moment_ms: Option<u64>) -> Result<Restored, String> {
+pub(super) fn restore_archive(
+    api: SocketAddr,
+    verb: &str,
+    moment_ms: Option<u64>,
+) -> Result<Restored, String> {
     let until = moment_ms.map(|ms| (moment_ms, format!(" --until {ms}")));
     let mut refusal = String::new();
     for (requested_ms, options) in

@@ -16,6 +16,8 @@ use crate::wait::{eventually, within};
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code for a node without a leader or a lease, which passes.
 const UNHEALTHY: i32 = 4;
+/// The password of the center's users, which every region has as the secret `center`.
+pub(super) const PASSWORD: &str = "a-long-passphrase";
 
 /// Runs a command whose arguments contain no spaces.
 pub(super) fn try_command(api: SocketAddr, line: &str) -> CommandOutput {
@@ -34,11 +36,22 @@ pub(super) fn command_with(api: SocketAddr, arguments: &[&str]) {
     assert_eq!(output.code, Some(0), "rookery {arguments:?}: {output:?}");
 }
 
+#[track_caller]
+pub(super) fn command_with_input(api: SocketAddr, line: &str, input: &str) {
+    let output = cli::run_json(api, &line.split(' ').collect::<Vec<_>>(), input);
+    assert_eq!(output.code, Some(0), "rookery {line}: {output:?}");
+}
+
 /// Runs a command, and repeats it while the cluster is electing a leader.
 pub(super) fn when_healthy(api: SocketAddr, arguments: &[&str]) -> CommandOutput {
     let attempt = || cli::run_json(api, arguments, "");
     within(AGREE_TIMEOUT, || Some(attempt()).filter(|output| output.code != Some(UNHEALTHY)))
         .unwrap_or_else(attempt)
+}
+
+/// The items that an `ls` command prints, or none if it fails.
+pub(super) fn list(api: SocketAddr, line: &str) -> Vec<Value> {
+    serde_json::from_str(&try_command(api, line).stdout).unwrap_or_default()
 }
 
 pub(super) fn archive_status(api: SocketAddr) -> Value {
@@ -54,6 +67,8 @@ pub(super) enum Role {
     Primary,
     Standby,
     AwaitsBackup,
+    /// A primary without an archive.
+    Unarchived,
 }
 
 pub(super) struct Region {
@@ -70,14 +85,18 @@ impl Region {
         let mount = cluster.path().join("mount");
         fs::create_dir_all(archive).expect("the directory of the archive");
         symlink(archive, &mount).expect("mounted");
-        let config = format!(
+        let secrets = cluster.path().join("secrets");
+        fs::create_dir(&secrets).expect("the directory of the secrets");
+        fs::write(secrets.join("center"), PASSWORD).expect("the secret is written");
+        let mut config = format!(
             "{PATIENT}wait_for_restore = {}\n\
-             [flows]\nallowed_networks = ['127.0.0.1']\n\
-             [archive]\nurl = 'file://{}'\nstandby = {}\n",
+             [flows]\nallowed_networks = ['127.0.0.1']\nsecrets_dir = {secrets:?}\n",
             role == Role::AwaitsBackup,
-            mount.display(),
-            role == Role::Standby,
         );
+        if role != Role::Unarchived {
+            let is_standby = role == Role::Standby;
+            config += &format!("[archive]\nurl = 'file://{}'\nstandby = {is_standby}\n", mount.display());
+        }
         let clock = WallClock::new().expect("the clock library compiles");
         for i in 1..=nodes {
             cluster.node(i).configure(&config);
@@ -159,6 +178,13 @@ impl Region {
         let url = format!("file://{}", archive.display());
         for i in 1..=self.cluster.len() {
             self.cluster.node(i).set_variable("ROOKERY__ARCHIVE__URL", &url);
+        }
+    }
+
+    /// Takes effect at the next start.
+    pub fn set_binary(&mut self, binary: &Path) {
+        for i in 1..=self.cluster.len() {
+            self.cluster.node(i).set_binary(binary);
         }
     }
 

@@ -10,17 +10,18 @@ use serde_json::Value;
 
 use super::ledger::{Account, Arrival, Ledger, Origin};
 use super::load::persistent;
-use super::region::{command, command_with, try_command, when_healthy};
+use super::region::{command, command_with, list, try_command, when_healthy};
 use crate::backlog::connect;
-use crate::fresh;
 use crate::mqtt::{Client, Options};
 use crate::servers::{Hook, Request};
 use crate::wait::wall_ms;
+use crate::{fresh, http};
 
 /// Bounds one connection of a consumer, which the load would otherwise keep busy while it waits for a lost message.
 const CONSUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Covers the time from the last command of a change to the date of its log entry.
 const CHANGE_MARGIN_MS: u64 = 500;
+pub(super) const ADD_COMMAND_STREAM: &str = "stream add commands commands/#";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -34,7 +35,33 @@ pub(super) enum Kind {
     BridgeUp,
     /// The site's stream of the commands that the bridge has received.
     BridgeDown,
+    /// The jobs that the center's ordered queue has accepted, as the center's stream records them.
+    Tasks,
+    /// The messages in the center's stream that a clone's bridge has sent.
+    CloneUp,
+    /// The dead letters of the bridge, at the site.
+    DeadLetters,
 }
+
+impl Kind {
+    fn origin(self) -> Origin {
+        match self {
+            Kind::Stream
+            | Kind::WorkQueue
+            | Kind::Session
+            | Kind::NodeFlow
+            | Kind::ClusterFlow
+            | Kind::BridgeUp => Origin::Site,
+            Kind::BridgeDown => Origin::Center,
+            Kind::Tasks => Origin::Task,
+            Kind::CloneUp => Origin::Clone,
+            Kind::DeadLetters => Origin::Denied,
+        }
+    }
+}
+
+/// The kinds whose messages cross the bridge, exactly once and in order.
+const BRIDGED: [Kind; 4] = [Kind::BridgeUp, Kind::BridgeDown, Kind::Tasks, Kind::CloneUp];
 
 /// The kinds whose names are reused. The bridge stays, because the center must keep recognizing it.
 pub(super) const REUSED: [Kind; 5] =
@@ -58,7 +85,7 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Removes its namesake, if there is one, and creates it. The caller adds the bridge's flows.
+    /// Removes its namesake, if there is one, and creates it. The caller sets up the center and the bridge.
     pub fn create(kind: Kind, at: Endpoints, hook: &Hook) -> Self {
         let began_ms = wall_ms();
         let path = fresh("rows");
@@ -78,18 +105,15 @@ impl Sink {
             }
             Kind::NodeFlow => replace_flow(at.api, "node", &hook.url(&path)),
             Kind::ClusterFlow => replace_flow(at.api, "cluster", &hook.url(&path)),
-            // Deduplication turns a reused row ID into a lost message.
-            Kind::BridgeUp => command(at.center_api, "stream add uplink site/# --dedup-window 1h"),
-            Kind::BridgeDown => command(at.api, "stream add commands commands/#"),
+            Kind::BridgeDown => command(at.api, ADD_COMMAND_STREAM),
+            Kind::BridgeUp | Kind::Tasks | Kind::CloneUp | Kind::DeadLetters => {}
         }
-        let origin = if kind == Kind::BridgeDown { Origin::Center } else { Origin::Site };
         let changed_ms = wall_ms();
-        Sink {
-            kind,
-            account: Account::new(origin, began_ms..=changed_ms),
-            changed_ms,
-            path: format!("/{path}"),
+        let mut account = Account::new(kind.origin(), began_ms..=changed_ms);
+        if BRIDGED.contains(&kind) {
+            account.require_sequence();
         }
+        Sink { kind, account, changed_ms, path: format!("/{path}") }
     }
 
     /// Whether a state that is complete up to this time has its last change.
@@ -105,9 +129,12 @@ impl Sink {
     /// Records what a stream has, or what a consumer receives. Flows deliver to [`Sink::receive`] instead.
     pub fn read(&mut self, at: Endpoints, ledger: &Ledger, cutoff_ms: u64) {
         match self.kind {
-            Kind::Stream => self.reread(at.api, "orders"),
-            Kind::BridgeUp => self.reread(at.center_api, "uplink"),
-            Kind::BridgeDown => self.reread(at.api, "commands"),
+            Kind::Stream => self.reread(at.api, "orders", "#"),
+            Kind::BridgeUp => self.reread(at.center_api, "uplink", "site/orders/#"),
+            Kind::Tasks => self.reread(at.center_api, "uplink", "site/tasks/#"),
+            Kind::CloneUp => self.reread(at.center_api, "uplink", "site/samples/#"),
+            Kind::BridgeDown => self.reread(at.api, "commands", "commands/site"),
+            Kind::DeadLetters => self.reread_dead_letters(at.api),
             Kind::Session => self.consume(connect(at.mqtt, &persistent("backend")), ledger, cutoff_ms),
             Kind::WorkQueue => {
                 let mut worker = connect(at.mqtt, &Options::v5("worker"));
@@ -130,12 +157,25 @@ impl Sink {
         }
     }
 
-    fn reread(&mut self, api: SocketAddr, stream: &str) {
+    fn reread(&mut self, api: SocketAddr, stream: &str, filter: &str) {
         self.account.clear();
-        for message in read_stream(api, stream) {
+        for message in read_topics(api, stream, filter) {
             // A stream's own timestamps never decrease, so only a bridge's origin time has to be the true date.
             let date_ms = if self.kind == Kind::BridgeUp { message.origin_ms } else { None };
             self.account.record(Arrival { number: message.payload["n"].as_u64(), date_ms });
+        }
+    }
+
+    fn reread_dead_letters(&mut self, api: SocketAddr) {
+        self.account.clear();
+        let listing = list(api, "queue dead ls flow:oslo-up --limit 0");
+        let letters = listing.iter().filter_map(|letter| {
+            let (_, body) =
+                http::get(api, &format!("/api/v1/queues/flow:oslo-up/dead-letters/{}", letter["id"])).ok()?;
+            parse_message(&body)
+        });
+        for letter in letters {
+            self.account.record(Arrival { number: letter.payload["n"].as_u64(), date_ms: None });
         }
     }
 
@@ -189,7 +229,12 @@ pub(super) struct StreamMessage {
 
 /// Reads a stream of JSON payloads. A failed read returns a prefix, so that the rest counts as missing.
 pub(super) fn read_stream(api: SocketAddr, name: &str) -> Vec<StreamMessage> {
-    let output = try_command(api, &format!("stream read {name} --limit 0"));
+    read_topics(api, name, "#")
+}
+
+/// Like [`read_stream`], for the messages that match a filter.
+pub(super) fn read_topics(api: SocketAddr, name: &str, filter: &str) -> Vec<StreamMessage> {
+    let output = try_command(api, &format!("stream read {name} --filter {filter} --limit 0"));
     if output.code != Some(0) {
         eprintln!("cannot read the stream {name}: {}", output.stderr.trim());
     }

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::center::Center;
 use super::faults::ActiveFaults;
 use super::load::Load;
-use super::plan::Step;
+use super::plan::{Action, Fault, Plan, Step};
 use super::promise::{Assurance, Health, Onsets};
-use super::region::{Region, Role, archive_status, command, try_command};
+use super::region::{Region, Role, archive_status, try_command};
 use super::sink::{Endpoints, Kind, REUSED, Sink};
-use crate::cluster::{AGREE_TIMEOUT, Cluster, PATIENT};
-use crate::faults::DelayProxy;
+use crate::cluster::cli::{binary, previous_release};
 use crate::fresh;
 use crate::servers::Hook;
 use crate::wait::{self, eventually, wall_ms, within};
@@ -23,7 +23,7 @@ use crate::wait::{self, eventually, wall_ms, within};
 /// How long the load runs after an action, before the step is audited.
 const DWELL: Duration = Duration::from_secs(1);
 /// How long an audit waits without progress. A flow's backoff reaches 30 s.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(40);
+pub(super) const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(40);
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A damaged archive need not heal by itself, so the search waits only this long for it.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,6 +31,9 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The codes of the alarms that put a restore in doubt start with one of these.
 const ALARM_PREFIXES: [&str; 2] = ["archive_", "failover_"];
+/// The sinks that get messages only under a fault.
+const FAULT_SINKS: [(Fault, Kind); 3] =
+    [(Fault::QueueFull, Kind::Tasks), (Fault::Denied, Kind::DeadLetters), (Fault::Cloned, Kind::CloneUp)];
 
 /// The end of a step. The clocks were right, and no change was in progress.
 #[derive(Clone, Copy)]
@@ -48,8 +51,7 @@ pub(super) struct World {
     pub standby: Region,
     /// Destroyed regions, whose logs a failure keeps.
     pub former: Vec<Region>,
-    pub center: Cluster,
-    pub uplink: DelayProxy,
+    pub center: Center,
     pub hook: Hook,
     pub sinks: Vec<Sink>,
     pub archive: PathBuf,
@@ -57,25 +59,34 @@ pub(super) struct World {
     pub onsets: Onsets,
     /// The periods in which the primary's clock was wrong.
     pub wrong_clock: Vec<RangeInclusive<u64>>,
+    /// How often the site had received the retained setting at the last audit. `None`: it may receive it again.
+    pub setting_copies: Option<usize>,
     violations: Vec<String>,
     dir: TempDir,
 }
 
 impl World {
-    pub fn start(nodes: usize) -> Self {
+    pub fn start(plan: &Plan) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let archive = dir.path().join("archive");
-        let mut primary = Region::spawned(nodes, &archive, Role::Primary);
-        let standby = Region::spawned(nodes, &archive, Role::Standby);
-        let center = Cluster::start_with(1, PATIENT);
+        let release = if plan.has_action(Action::Upgrade) { previous_release() } else { binary() };
+        let spawn = |role| {
+            let mut region = Region::new(plan.size.site, &archive, role);
+            region.set_binary(&release);
+            region.spawn_missing();
+            region
+        };
+        let (center, [mut primary, standby]) = std::thread::scope(|scope| {
+            let site = scope.spawn(|| [Role::Primary, Role::Standby].map(spawn));
+            (Center::start(plan, &dir.path().join("central-archive")), site.join().expect("the site starts"))
+        });
         primary.wait_ready();
         let mut world = World {
-            load: Load::start(center.mqtt(1)),
+            load: Load::start(center.region.cluster.mqtt_all()),
             faults: ActiveFaults::default(),
             primary,
             standby,
             former: Vec::new(),
-            uplink: DelayProxy::start(center.mqtt(1), Duration::ZERO).expect("a proxy"),
             center,
             hook: Hook::start(),
             sinks: Vec::new(),
@@ -83,31 +94,20 @@ impl World {
             checkpoints: Vec::new(),
             onsets: Onsets::default(),
             wrong_clock: Vec::new(),
+            setting_copies: None,
             violations: Vec::new(),
             dir,
         };
         let at = world.endpoints();
-        let kinds = REUSED.into_iter().chain([Kind::BridgeUp, Kind::BridgeDown]);
+        let optional = FAULT_SINKS.into_iter().filter(|it| plan.has_fault(it.0)).map(|it| it.1);
+        let kinds = REUSED.into_iter().chain([Kind::BridgeUp, Kind::BridgeDown]).chain(optional);
         world.sinks = kinds.map(|kind| Sink::create(kind, at, &world.hook)).collect();
-        world.add_bridge(at);
+        world.retain_setting();
+        world.add_bridge(&release);
         world.load.direct_to(world.primary.cluster.mqtt_all());
         world.checkpoint(Consumers::Offline);
         assert!(world.violations.is_empty(), "before the first step: {:?}", world.violations);
         world
-    }
-
-    fn add_bridge(&self, at: Endpoints) {
-        command(at.center_api, "stream add reports bridges/#");
-        let url = format!("mqtt://{}", self.uplink.address());
-        command(
-            at.api,
-            &format!(
-                "bridge add oslo {url} --up orders/# --prefix site/ --when-full refuse --down commands/#"
-            ),
-        );
-        eventually("the bridge subscribes", AGREE_TIMEOUT, || {
-            try_command(at.center_api, "subs ls").stdout.contains("commands/#").then_some(())
-        });
     }
 
     /// Injects the faults, acts, lifts the faults and audits. Returns the violations.
@@ -129,11 +129,24 @@ impl World {
     }
 
     pub fn endpoints(&mut self) -> Endpoints {
-        Endpoints { api: self.primary.api(), mqtt: self.primary.mqtt(), center_api: self.center.api(1) }
+        Endpoints { api: self.primary.api(), mqtt: self.primary.mqtt(), center_api: self.center.api() }
     }
 
     pub fn sink(&mut self, kind: Kind) -> &mut Sink {
         self.sinks.iter_mut().find(|sink| sink.kind == kind).expect("a sink of every kind")
+    }
+
+    /// Excuses the loss of a period's messages at those of these sinks that the plan has.
+    pub fn waive(&mut self, kinds: &[Kind], period: RangeInclusive<u64>) {
+        for sink in self.sinks.iter_mut().filter(|sink| kinds.contains(&sink.kind)) {
+            sink.account.waive(period.clone());
+        }
+    }
+
+    /// The time up to which acknowledged messages are known to have crossed the bridge before `moment_ms`.
+    pub fn delivered_before(&self, moment_ms: u64) -> u64 {
+        let audited = self.checkpoints.iter().rfind(|checkpoint| checkpoint.audited_ms < moment_ms);
+        audited.map_or(0, |checkpoint| checkpoint.at_ms)
     }
 
     /// A path that does not exist yet.
@@ -162,17 +175,33 @@ impl World {
 
     fn checkpoint(&mut self, consumers: Consumers) {
         wait::pass(DWELL);
+        self.faults.publishers.clear();
         let at_ms = wall_ms();
-        self.audit(at_ms, consumers);
+        for what in self.audit(at_ms, |sink| consumers == Consumers::Drain || !sink.is_consumed()) {
+            self.violate(what);
+        }
+        self.audit_setting();
         self.checkpoints.push(Checkpoint { at_ms, audited_ms: wall_ms() });
         self.await_archive(at_ms);
+        if let Some(standbys) = self.center.standby.as_mut().map(Region::apis) {
+            let api = self.center.api();
+            eventually("the center's standby is current", ARCHIVE_TIMEOUT, || {
+                is_restorable(api, &standbys, at_ms).then_some(())
+            });
+        }
     }
 
-    /// Checks every sink for the messages that were acknowledged before `cutoff_ms`.
-    fn audit(&mut self, cutoff_ms: u64, consumers: Consumers) {
+    /// Audits some sinks in the middle of a step, under a condition that must not hold them up.
+    pub fn expect_delivery(&mut self, kinds: &[Kind], condition: &str) {
+        for what in self.audit(wall_ms(), |sink| kinds.contains(&sink.kind)) {
+            self.violate(format!("{condition}: {what}"));
+        }
+    }
+
+    /// Checks sinks for the messages that were acknowledged before `cutoff_ms`, and returns the violations.
+    fn audit(&mut self, cutoff_ms: u64, is_audited: impl Fn(&Sink) -> bool) -> Vec<String> {
         let at = self.endpoints();
         let ledger = self.load.ledger();
-        let is_audited = |sink: &Sink| consumers == Consumers::Drain || !sink.is_consumed();
         let mut pending: Vec<usize> = (0..self.sinks.len()).filter(|i| is_audited(&self.sinks[*i])).collect();
         let mut fewest = usize::MAX;
         let mut deadline = Instant::now() + ARRIVAL_TIMEOUT;
@@ -200,7 +229,7 @@ impl World {
             let violations = sink.account.settle(&ledger, cutoff_ms, &self.wrong_clock);
             found.extend(violations.into_iter().map(|what| format!("{:?}: {what}", sink.kind)));
         }
-        found.into_iter().for_each(|what| self.violate(what));
+        found
     }
 
     /// Waits until this moment is restorable, and every standby node has a state.
@@ -213,16 +242,8 @@ impl World {
             let claim = try_command(api, "archive claim --yes");
             eprintln!("archive claim: {:?} {}", claim.code, claim.stderr.trim());
         }
-        let is_current = || {
-            let status = archive_status(api);
-            let newest = status["periods"].as_array().and_then(|periods| periods.last());
-            let follows = |status: Value| status["lag_ms"].is_u64() && status["error"].is_null();
-            status["state"] == "archiving"
-                && newest.and_then(|period| period["until_ms"].as_u64()) >= Some(moment_ms)
-                && standbys.iter().all(|api| follows(archive_status(*api)))
-        };
         let timeout = if is_damaged { HEAL_TIMEOUT } else { ARCHIVE_TIMEOUT };
-        if within(timeout, || is_current().then_some(())).is_some() {
+        if within(timeout, || is_restorable(api, &standbys, moment_ms).then_some(())).is_some() {
             return;
         }
         let what = format!(
@@ -239,6 +260,15 @@ impl World {
 enum Consumers {
     Offline,
     Drain,
+}
+
+fn is_restorable(primary: SocketAddr, standbys: &[SocketAddr], moment_ms: u64) -> bool {
+    let status = archive_status(primary);
+    let newest = status["periods"].as_array().and_then(|periods| periods.last());
+    let follows = |status: Value| status["lag_ms"].is_u64() && status["error"].is_null();
+    status["state"] == "archiving"
+        && newest.and_then(|period| period["until_ms"].as_u64()) >= Some(moment_ms)
+        && standbys.iter().all(|api| follows(archive_status(*api)))
 }
 
 fn has_archive_alarm(api: SocketAddr) -> bool {

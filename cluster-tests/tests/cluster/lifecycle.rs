@@ -12,12 +12,12 @@ fn run_seed(seed: u64, steps: &str) {
 
 #[test]
 fn a_copy_and_a_handover_during_an_outage_lose_nothing() {
-    run_seed(835, "1: copy, handover+outage");
+    run_seed(20587, "1: copy, handover+outage");
 }
 
 #[test]
 fn a_drill_has_the_promised_messages_and_contacts_nobody() {
-    run_seed(143, "1: drill");
+    run_seed(806, "1: drill");
 }
 
 mod heavy {
@@ -25,7 +25,7 @@ mod heavy {
 
     #[test]
     fn a_promotion_without_the_first_seed_loses_only_what_it_announces() {
-        run_seed(138, "3: promote+seed-down");
+        run_seed(641, "3: promote+seed-down");
     }
 }
 

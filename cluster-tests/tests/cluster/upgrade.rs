@@ -5,11 +5,11 @@ mod tenant;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cluster_tests::backlog::{MIB, Series, connect, short_log, stored_bytes};
-use cluster_tests::cluster::cli::{rookery, run_json};
+use cluster_tests::cluster::cli::{previous_release, rookery, run_json};
 use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, Setup, binary};
 use cluster_tests::expected::{FEATURE_LEVEL, PREVIOUS_LEVEL};
 use cluster_tests::failover::Load;
@@ -102,11 +102,6 @@ fn members_report_the_version_and_commit_of_their_binary() {
     }
     let table = rookery(&["cluster", "members", "--api", cluster.api(1).to_string().as_str()]).stdout;
     assert_eq!(table.split_whitespace().filter(|cell| *cell == full).count(), 3, "{table}");
-}
-
-fn previous_release() -> PathBuf {
-    let path = std::env::var_os("ROOKERY_PREVIOUS_BIN");
-    path.expect("ROOKERY_PREVIOUS_BIN is not set: run scripts/test upgrade").into()
 }
 
 /// Three nodes of a release, with a short log. `more` is appended to their configuration.
