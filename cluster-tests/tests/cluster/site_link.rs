@@ -24,7 +24,7 @@ struct Center {
 
 impl Center {
     fn start(round_trip: Duration) -> Self {
-        let cluster = Cluster::start(1);
+        let cluster = Cluster::start_with(1, "[limits]\nmax_inflight = 16\n");
         for command in [
             "users add site",
             "users add backend",
@@ -146,6 +146,22 @@ fn refusals_hold_only_their_topics_and_keep_the_order_of_a_key() {
         // The site does not know that a new topic has the same key.
         publish(&mut device, &format!("plant/till/new-{number}"), ORDERS + number..ORDERS + number + 1);
     }
+}
+
+#[test]
+fn a_full_queue_at_the_site_holds_only_its_commands() {
+    let mut center = Center::start(Duration::ZERO);
+    let (site, _) = center.link_site();
+    run(site.api(1), "queue add prints cmd/print/+ --max-messages 1 --order-by level:2", "");
+    let mut valve = subscriber(site.mqtt(1), &Options::v5("valve"), "cmd/valve", 1);
+    for number in 0..6 {
+        publish(&mut center.backend, &format!("cmd/print/{}", number % 4), number..number + 1);
+    }
+    // More than the center's window.
+    publish(&mut center.backend, "cmd/valve", 0..50);
+    receive(&mut valve, 0..50);
+    let mut worker = subscriber(site.mqtt(1), &Options::v5("worker"), "$queue/prints", 1);
+    receive(&mut worker, 0..6);
 }
 
 #[test]

@@ -116,7 +116,9 @@ struct Reader {
     source: Option<Box<dyn Source>>,
     births: Option<RemoteBirths>,
     open: VecDeque<OpenRecord>,
-    /// Those of them that the worker has.
+    /// The number of records that the worker has ever been given.
+    taken: u64,
+    /// The open records that the worker has.
     amount: Amount,
     /// All up to this record are done, and the other system has not been told.
     untold: Option<u64>,
@@ -128,6 +130,8 @@ struct Reader {
 /// A record that is not done.
 struct OpenRecord {
     number: u64,
+    /// [`Reader::taken`] when it was read.
+    ordinal: u64,
     /// `None`: it is not for this flow.
     bytes: Option<u64>,
     read_at_ms: u64,
@@ -173,6 +177,7 @@ impl Inflow {
             source: None,
             births: None,
             open: VecDeque::new(),
+            taken: 0,
             amount: Amount::default(),
             untold: None,
             backoff: Backoff::default(),
@@ -256,6 +261,18 @@ impl WorkerQueue for Inflow {
             }
             self.checkpoint();
         })
+    }
+
+    fn done_early(&mut self, offsets: &[usize]) {
+        let Reader { source: Some(source), open, taken, amount, .. } = &mut self.reader else { return };
+        for offset in offsets {
+            let ordinal = *taken - amount.messages + *offset as u64;
+            // Records that were left out share the ordinal of the next one that was taken.
+            let end = open.partition_point(|record| record.ordinal <= ordinal);
+            if let Some(record) = open.range(..end).next_back() {
+                source.done_early(record.number);
+            }
+        }
     }
 
     fn lost(&mut self) -> BoxFuture<'_, ()> {
@@ -345,9 +362,15 @@ impl Reader {
     fn take(&mut self, record: Record, birth_position: Option<BirthPosition>) -> Option<Waiting> {
         let (bytes, read_at_ms) =
             ((!record.is_left_out).then_some(record.payload.len() as u64), env::wall_ms());
-        self.open.push_back(OpenRecord { number: record.number, bytes, read_at_ms });
+        self.open.push_back(OpenRecord { number: record.number, ordinal: self.taken, bytes, read_at_ms });
         self.flow.counters.received(1);
+        if record.is_left_out
+            && let Some(source) = &mut self.source
+        {
+            source.done_early(record.number);
+        }
         self.amount.bytes += bytes?;
+        self.taken += 1;
         self.amount.messages += 1;
         let id = id_of(&self.flow.name, &self.server, &record);
         let Record { topic, key, payload, qos, retain, properties, at_ms, expires, is_sequenced, .. } =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use connectors::{HOPS_MAX, Item, Position, Provenance, Report, final_topic};
+use connectors::{HOPS_MAX, Item, Position, Provenance, Report, Scope, final_topic};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use mqtt::{Message, QoS, tenant};
 use serde_json::json;
@@ -22,7 +22,7 @@ pub(crate) const TOO_MANY_HOPS: &str =
     "hop limit reached: this message has passed through 8 flows, which may form a loop";
 
 /// After this, the rest of a throttled batch stays pending: an interrupted batch would be sent twice.
-const THROTTLED_BATCH_MAX: Duration = Duration::from_millis(100);
+pub(crate) const THROTTLED_BATCH_MAX: Duration = Duration::from_millis(100);
 
 /// Why a message was not published.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +57,11 @@ pub trait Publish: Send + Sync {
         async {}.boxed()
     }
 
+    /// See [`state::State::order_scopes`].
+    fn order_scopes(&self, _message: &Message) -> Box<[Scope]> {
+        Box::default()
+    }
+
     /// The cluster's clock, by which messages expire.
     fn clock_ms(&self) -> u64 {
         0
@@ -85,7 +90,8 @@ impl Flow {
         self.publish_once(cluster, message, position, None)
     }
 
-    fn publish_once(
+    /// As [`Self::publish`]. A repeated `link_position` publishes nothing.
+    pub fn publish_once(
         &self,
         cluster: &dyn Publish,
         message: Arc<Message>,
@@ -111,6 +117,21 @@ fn message(client_id: &str, topic: &str, payload: Vec<u8>, properties: Vec<u8>) 
 }
 
 impl Republish {
+    /// The message for a row, with what is left of its lifetime.
+    pub(crate) fn expiring_message(
+        &self,
+        publish: &dyn Publish,
+        flow: &Flow,
+        item: &Item,
+    ) -> Result<Arc<Message>, String> {
+        let mut message = self.message(&flow.client_id, item)?;
+        if let Some(expires) = item.expires {
+            let left_ms = expires.saturating_duration_since(env::now()).as_millis() as u64;
+            Arc::make_mut(&mut message).expires_at_ms = publish.clock_ms() + left_ms;
+        }
+        Ok(message)
+    }
+
     /// Publishes a message for each row. Those for tenants that are full or `blocked` stay pending, and are deferred.
     pub(crate) async fn deliver(
         &self,
@@ -133,12 +154,7 @@ impl Republish {
             let is_retired = |tenant: &str| {
                 !self.is_foreign && self.tenant.is_none() && item.at_ms < publish.tenant_retired_ms(tenant)
             };
-            let mut message = self.message(&flow.client_id, item);
-            if let (Ok(message), Some(expires)) = (&mut message, item.expires) {
-                let left_ms = expires.saturating_duration_since(env::now()).as_millis() as u64;
-                Arc::make_mut(message).expires_at_ms = publish.clock_ms() + left_ms;
-            }
-            match message {
+            match self.expiring_message(publish, flow, item) {
                 Ok(message) if tenant::of_topic(final_topic(message.topic())).is_some_and(is_retired) => {
                     report.reject(row, "its tenant was removed after the message arrived");
                 }
@@ -150,8 +166,7 @@ impl Republish {
                     lane => {
                         let position = runs.append(&item.key, lane.clone());
                         let run = position.as_ref().map(|position| position.run);
-                        let link_position = item.is_sequenced.then(|| Position::solitary(&item.id));
-                        let published = flow.publish_once(publish, message, position, link_position);
+                        let published = flow.publish(publish, message, position);
                         sent.push(published.map(move |result| (row, lane, run, result)));
                     }
                 },

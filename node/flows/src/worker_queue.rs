@@ -26,6 +26,9 @@ pub trait WorkerQueue: Send {
     /// Of the messages that [`Self::next`] has returned and that are not done yet, the first `count` are done now.
     fn done(&mut self, count: usize) -> BoxFuture<'_, ()>;
 
+    /// The messages at these sorted offsets among those have finished out of order. [`Self::done`] still counts them.
+    fn done_early(&mut self, _offsets: &[usize]) {}
+
     /// Waits until all that is [done](Self::done) is recorded, if that happens in the background.
     fn flush(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))

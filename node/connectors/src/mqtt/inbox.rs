@@ -201,11 +201,23 @@ impl Inbox {
     pub fn done(&mut self, upto: u64) {
         for _ in 0..self.unacked.partition_point(|message| message.number <= upto) {
             let Some(message) = self.unacked.pop_front() else { break };
-            if message.is_current {
-                self.acknowledge(message.qos, message.packet_id);
-            } else {
-                self.owed.insert(message.packet_id, message.fingerprint);
-            }
+            self.finish(&message);
+        }
+    }
+
+    /// Acknowledges one message ahead of earlier ones.
+    pub fn done_early(&mut self, number: u64) {
+        let found = self.unacked.binary_search_by_key(&number, |message| message.number);
+        if let Some(message) = found.ok().and_then(|at| self.unacked.remove(at)) {
+            self.finish(&message);
+        }
+    }
+
+    fn finish(&mut self, message: &Unacked) {
+        if message.is_current {
+            self.acknowledge(message.qos, message.packet_id);
+        } else {
+            self.owed.insert(message.packet_id, message.fingerprint);
         }
     }
 

@@ -156,6 +156,10 @@ impl Source for Redacting<Box<dyn Source>> {
         Box::pin(async move { self.secrets.redacted(self.inner.check().await).await })
     }
 
+    fn done_early(&mut self, number: u64) {
+        self.inner.done_early(number);
+    }
+
     fn checkpoint(&self) -> Option<String> {
         self.inner.checkpoint()
     }

@@ -81,6 +81,9 @@ pub trait Source: Send {
     /// the next call tells it again.
     fn done(&mut self, upto: u64) -> Done<'_>;
 
+    /// One record is done before its predecessors. Only a site link can acknowledge it now, which keeps its window open.
+    fn done_early(&mut self, _number: u64) {}
+
     /// Connects and logs in, and changes nothing in the other system.
     fn check(&mut self) -> Done<'_>;
 

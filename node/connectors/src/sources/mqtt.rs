@@ -247,6 +247,16 @@ impl Source for Topics {
         Box::pin(ready(Ok(())))
     }
 
+    fn done_early(&mut self, number: u64) {
+        let Some(link) = &self.link else { return };
+        link.update(|session| {
+            // Other brokers may rely on the order of acknowledgements [MQTT-4.6.0-2].
+            if session.outbox.uplink.is_some() {
+                session.inbox.done_early(number);
+            }
+        });
+    }
+
     fn check(&mut self) -> Done<'_> {
         Box::pin(async move {
             let checked = self.broker.check(&self.context, &self.identity, &self.filters, self.patience);

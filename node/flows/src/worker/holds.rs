@@ -1,4 +1,4 @@
-//! Sets aside the topics that a bridge's center has no room for, so that the others go on. No I/O, and no clock.
+//! Sets aside the topics of a site bridge that the receiving cluster has no room for, so that the others go on. No I/O, and no clock.
 //!
 //! Topics that share a [scope](Scope) form a group, whose rows are retried in their original order. Retries begin with one row
 //! of one group and grow with each success, so a lasting refusal costs one row per backoff, however many wait.
@@ -58,6 +58,14 @@ pub(super) struct Holds {
 impl Holds {
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
+    }
+
+    pub fn scopes(&self) -> BTreeSet<Scope> {
+        let scopes = self.index.keys().filter_map(|member| match member {
+            Member::Scope(scope) => Some(*scope),
+            Member::Topic(_) => None,
+        });
+        scopes.collect()
     }
 
     /// When the next retry is due.
@@ -142,6 +150,10 @@ impl Holds {
         }
         for (id, [settled, refused]) in counts {
             let Some(group) = self.groups.get_mut(&id) else { continue };
+            if settled + refused == 0 {
+                // Its rows were not tried.
+                continue;
+            }
             group.failures = if settled > 0 { 0 } else { group.failures.saturating_add(1) };
             group.window = if refused == 0 { 2 * settled } else { settled }.max(1);
             group.due = if refused == 0 { now } else { now + backoff::pause(group.failures, None) };

@@ -6,13 +6,14 @@
 //! scheduler     the error policy: batches, retries and dead letters;  parked: who is to blame for a failure
 //!               known_failures: the errors that need no further proof
 //! linger        holds rows back until their batch is full
-//! holds         sets aside the topics that a bridge's center refuses
+//! holds         sets aside the topics of a bridge that are refused;  downlink: publishes its inbound rows
 //! tenant_lanes  sets aside the rows of a tenant that is full
 //! pipeline      runs all of that, and calls the target
 //! dead_letters  stores and publishes them
 //! ```
 
 mod dead_letters;
+mod downlink;
 mod evaluate;
 mod holds;
 mod known_failures;

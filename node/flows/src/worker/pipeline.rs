@@ -11,6 +11,7 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use util::env::{self, Instant};
 
+use super::downlink::Downlink;
 use super::evaluate::{self, Evaluated, Turn};
 use super::scheduler::{Batch, Failure, Next, Scheduler, Ticket};
 use super::window::Window;
@@ -123,6 +124,8 @@ impl<'a> Pipeline<'a> {
     async fn feed(&self, backlog: &mut dyn WorkerQueue) {
         let mut turn = Turn::new(&self.flow.name);
         loop {
+            let overtaking = self.state.lock().window.take_overtaking();
+            backlog.done_early(&overtaking);
             let done = self.state.lock().window.pop_done();
             if self.has_room_to_prefetch() {
                 backlog.prefetch(read_max(self.checked), READ_BYTES);
@@ -320,10 +323,10 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn deliver(&self, action: &mut Option<Box<dyn Action>>, batch: &mut Batch) -> Report {
+        let release = self.state.lock().scheduler.take_release();
         match &self.checked.destination {
             Destination::Outside(connector) => {
                 let action = action.get_or_insert_with(|| connector.open(&self.plan.context));
-                let release = self.state.lock().scheduler.take_release();
                 if let Some(release) = release {
                     action.release(release);
                 }
@@ -331,6 +334,12 @@ impl<'a> Pipeline<'a> {
                 let report = action.deliver(&batch.items).await;
                 request.finish(&report);
                 report
+            }
+            Destination::Topic(republish) if self.plan.context.site.is_some() => {
+                let held = self.state.lock().scheduler.held_scopes();
+                Downlink { republish, cluster: &*self.services.publish, flow: self.flow }
+                    .deliver(&batch.items, held)
+                    .await
             }
             Destination::Topic(republish) => {
                 let publish = &*self.services.publish;

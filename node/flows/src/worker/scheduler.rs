@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Batching, Item, Outage, Outcome, Release, Report};
+use connectors::{Batching, Item, Outage, Outcome, Release, Report, Scope};
 use util::env::Instant;
 
 use super::holds::Holds;
@@ -239,6 +239,10 @@ impl Scheduler {
 
     pub fn has_holds(&self) -> bool {
         !self.holds.is_empty()
+    }
+
+    pub fn held_scopes(&self) -> BTreeSet<Scope> {
+        self.holds.scopes()
     }
 
     /// What the action must be told before its next batch.

@@ -89,6 +89,8 @@ pub(super) struct Window {
     slots: VecDeque<Entry>,
     /// Whether a message that is done makes room at once. Otherwise it stays charged, which bounds what a crash repeats.
     pub frees_done: bool,
+    /// The messages that have made room at once, and that the queue has not been told of.
+    overtaking: Vec<u64>,
     /// The number of the first slot.
     first: u64,
     /// Messages before this one have been evaluated.
@@ -114,6 +116,7 @@ impl Window {
         Self {
             slots,
             frees_done: false,
+            overtaking: Vec::new(),
             first: 0,
             evaluated: 0,
             failed,
@@ -279,11 +282,23 @@ impl Window {
         self.row_bytes -= slot.row_bytes;
         self.message_bytes -= size_bytes - bytes;
         *entry = Entry::Done { bytes };
+        if self.frees_done {
+            self.overtaking.push(number);
+        }
         self.charge();
     }
 
     pub fn has_done(&self) -> bool {
-        self.slots.front().is_some_and(|entry| entry.slot().is_none())
+        !self.overtaking.is_empty() || self.slots.front().is_some_and(|entry| entry.slot().is_none())
+    }
+
+    /// The sorted offsets of the messages that have finished behind a held one since the last call.
+    pub fn take_overtaking(&mut self) -> Vec<usize> {
+        self.overtaking.sort_unstable();
+        self.overtaking
+            .drain(..)
+            .filter_map(|number| Some(number.checked_sub(self.first)? as usize))
+            .collect()
     }
 
     /// Removes the oldest messages as far as they are done, and returns how many.
@@ -309,6 +324,8 @@ impl Window {
         }
         self.slots.shrink_to_fit();
         self.failed.clear();
+        self.overtaking.clear();
+        self.frees_done = false;
         (self.evaluated, self.row_bytes) = (self.first, 0);
         self.charge();
     }

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use broker::{Broker, Published, UNDELIVERABLE};
-use connectors::{Position, Reach, Sealer, Secrets};
+use connectors::{Position, Reach, Scope, Sealer, Secrets};
 use flows::{FlowIdentity, FlowStatus, Flows, Limits, MemoryBounds, NotPublished, Parts, Publish};
 use futures::future::BoxFuture;
 use mqtt::{Message, ReasonCode};
@@ -202,6 +202,10 @@ impl Publish for Publisher {
 
     fn tenant_retired_ms(&self, tenant: &str) -> u64 {
         self.0.state().settings().tenant_retired_ms(tenant)
+    }
+
+    fn order_scopes(&self, message: &Message) -> Box<[Scope]> {
+        self.0.state().order_scopes(message).into()
     }
 
     fn has_flow(&self, flow: &str, identity: FlowIdentity) -> bool {
