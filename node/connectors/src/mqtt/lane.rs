@@ -12,7 +12,7 @@ use super::batch::{Batch, Row};
 use super::form::Hops;
 use super::link::Link;
 use super::outbox::Ticket;
-use super::site::SiteEnd;
+use super::site::{SiteEnd, next_attempt};
 use crate::{Action, Context, Item, Release, Report};
 
 /// The numbers of the open lanes. No two have the same one, so they have different client ids.
@@ -125,10 +125,10 @@ impl Lane {
             return Ok(batch.report);
         }
         batch.is_site = is_site && form.marks_origin;
+        if items.iter().any(|item| item.is_held) {
+            batch.attempt = next_attempt();
+        }
         let ticket = link.update(|session| {
-            if items.iter().any(|item| item.is_held) {
-                batch.attempt = session.outbox.next_attempt();
-            }
             session.connect(*patience);
             session.outbox.submit(batch)
         });

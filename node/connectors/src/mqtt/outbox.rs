@@ -83,7 +83,6 @@ pub struct Outbox {
     next_at: Instant,
     /// Set while the connection is a site link.
     pub uplink: Option<Uplink>,
-    last_attempt: u32,
 }
 
 impl Outbox {
@@ -104,7 +103,6 @@ impl Outbox {
             progress_at: now,
             next_at: now,
             uplink: None,
-            last_attempt: 0,
         }
     }
 
@@ -112,12 +110,6 @@ impl Outbox {
         self.last_ticket += 1;
         self.batches.insert(self.last_ticket, batch);
         self.last_ticket
-    }
-
-    /// The number for a batch that retries held rows.
-    pub fn next_attempt(&mut self) -> u32 {
-        self.last_attempt = self.last_attempt.saturating_add(1);
-        self.last_attempt
     }
 
     /// Takes the report of a finished batch.

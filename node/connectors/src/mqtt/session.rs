@@ -23,6 +23,8 @@ pub const PERSISTENT_EXPIRY_S: u32 = 7 * 86_400;
 const HANDSHAKE_EXPIRY_S: u32 = 600;
 /// A connection that lasts this long is not being taken over in a loop.
 const STABLE: Duration = Duration::from_secs(30);
+/// The shortest time between two reconnects that answer a takeover.
+const DEFENSE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a source keeps reporting a suspected takeover after it has reconnected.
 const CONFLICT_SHOWN: Duration = Duration::from_secs(10);
 /// How often a site renews its subscriptions, without and with a center that announces them.
@@ -149,6 +151,8 @@ impl Session {
 
     /// The center has accepted the offer of a link, on a connection that was dialed at this time.
     pub fn linked(&mut self, accept: &Accept, dialed_ms: u64) {
+        // The center separates two sites of one name, and reports them.
+        self.conflict = None;
         self.outbox.uplink = self.site.as_mut().map(|site| site.connected(accept, dialed_ms));
     }
 
@@ -185,7 +189,14 @@ impl Session {
     pub fn lost(&mut self, error: &Error) {
         let client_id = &self.identity.client_id;
         let mut why = self.broker.describe(error, client_id);
-        let is_short = self.online.take().is_some_and(|online| env::now() < online.since + STABLE);
+        let age = self.online.take().map_or(Duration::MAX, |online| online.since.elapsed());
+        let is_short = age < STABLE;
+        // A source reconnects by itself. An idle outbound link must too, or it would not defend its session against a clone.
+        self.wants_connection |= error.reason == Some(ReasonCode::SessionTakenOver)
+            && age >= DEFENSE_INTERVAL
+            && !self.identity.is_persistent
+            && self.outbox.uplink.is_some()
+            && self.site.as_ref().is_some_and(|site| !site.is_starting());
         // Not every broker gives a reason for a takeover, and before MQTT 5 none can.
         let is_unexplained = error.reason.is_none() && error.kind == Kind::Unreachable;
         if is_unexplained && self.outbox.is_in_flight() {

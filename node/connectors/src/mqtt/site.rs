@@ -1,6 +1,7 @@
 //! The site's end of a [link](site_link): the handshake, and the syncs that attach a connection and keep it alive.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ::mqtt::ReasonCode;
@@ -18,6 +19,15 @@ const PROBATION: Duration = Duration::from_secs(5);
 const CLOCK_ERROR_MAX_MS: u64 = 1_000;
 /// The syncs after which a new connection settles for a larger error.
 const CLOCK_SAMPLES_MAX: u32 = 3;
+
+/// A changed flow opens a new session while the old one is closing, and must not be taken for a clone.
+static PROCESS_NONCE: LazyLock<u64> = LazyLock::new(env::random_u64);
+
+/// The number for a batch that retries held rows. It must grow for as long as the center sees the same instance.
+pub fn next_attempt() -> u32 {
+    static NEXT: AtomicU32 = AtomicU32::new(1);
+    NEXT.fetch_add(1, Relaxed)
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -62,7 +72,7 @@ impl SiteEnd {
             site: context.site.as_deref()?.to_owned(),
             role,
             cluster: context.cluster.to_string(),
-            instance: env::random_u64(),
+            instance: *PROCESS_NONCE ^ stable_hash([context.node.as_bytes()]),
             filters: filters.iter().map(|filter| stable_hash([filter.as_bytes()])).fold(0, u64::wrapping_add),
             may_adopt: !filters.is_empty() && !broker.has_fixed_client_id() && context.tenant_generation == 0,
             yields: false,
