@@ -482,3 +482,24 @@ tests:
           - exp_labels: {job: a, tenant: acme, resource: sessions, severity: warning}
             exp_annotations:
               summary: "The tenant acme of a is at 95% of its quota for sessions. See `rookery tenants show acme`."
+
+  - name: sites are silent, and two share a name
+    interval: 1m
+    input_series:
+      - series: rookery_sites{job="a", instance="n1", state="silent"}
+        values: 200x5
+      - series: rookery_site_conflicts{job="a", instance="n1"}
+        values: 1x5
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: RookerySiteSilent
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations:
+              summary: "200 of the sites of a went silent. See `rookery bridge ls`."
+      - eval_time: 3m
+        alertname: RookerySiteConflict
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations:
+              summary: "Two live sites of a use the same name. See `rookery bridge ls`."

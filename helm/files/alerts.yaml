@@ -285,6 +285,20 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its connection limit. Add a node, or raise limits.max_connections and the file descriptor limit."
+      - alert: RookerySiteSilent
+        expr: max by (job) (rookery_sites{state="silent"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} of the sites of {{ $labels.job }} went silent. See `rookery bridge ls`."
+      - alert: RookerySiteConflict
+        expr: max by (job) (rookery_site_conflicts) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Two live sites of {{ $labels.job }} use the same name. See `rookery bridge ls`."
       - alert: RookeryTenantNearQuota
         expr: max by (job, tenant, resource) (rookery_tenant_usage) / max by (job, tenant, resource) (rookery_tenant_quota > 0) > 0.9
         for: 15m

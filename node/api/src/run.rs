@@ -15,6 +15,7 @@ use util::env;
 
 use super::guard::{Access, Hosts};
 use super::routes::live::notifier::Notifier;
+use super::routes::sites::SiteMonitor;
 use super::serve::{ApiSockets, SharedRouter, serve};
 use super::socket::{AdminSocket, SocketError};
 use super::token::AdminToken;
@@ -79,14 +80,15 @@ struct Api {
 
 impl Frontend for Api {
     fn attach(&self, node: Arc<Node>) {
+        let sites = Arc::<SiteMonitor>::default();
         env::spawn(routes::live::history::recorder::run(Arc::downgrade(&node)));
-        env::spawn(routes::events::recorder::run(node.clone()));
+        env::spawn(routes::events::recorder::run(node.clone(), sites.clone()));
         env::spawn(routes::events::recorder::sample_waits(Arc::downgrade(&node)));
         if node.config().alarms_webhook.is_set() {
-            env::spawn(self.notifier.clone().run(Arc::downgrade(&node)));
+            env::spawn(self.notifier.clone().run(Arc::downgrade(&node), sites.clone()));
         }
         self.router.refusals.count_on(&node);
-        self.router.put(routes::router(node, self.access.clone()));
+        self.router.put(routes::router_with_monitor(node, self.access.clone(), sites));
     }
 
     fn detach(&self) {

@@ -104,7 +104,7 @@ pub struct Alarm {
     pub nodes: Vec<String>,
     /// The affected flow, work queue, listener or peer, or the drop reason.
     pub subject: Option<String>,
-    /// The number in `text`. Depending on `code`: a rate per second, a percentage, bytes, seconds or messages.
+    /// The number in `text`. Depending on `code`: a rate per second, a percentage, bytes, seconds or a count.
     pub value: Option<f64>,
     /// Description of the problem.
     pub text: String,

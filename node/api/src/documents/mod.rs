@@ -22,6 +22,7 @@ pub mod queues;
 pub mod rebalance;
 pub mod schemas;
 pub mod settings;
+pub mod sites;
 pub mod streams;
 pub mod subscriptions;
 pub mod tenants;

@@ -28,6 +28,7 @@ pub(super) mod queues;
 mod rebalance;
 pub(super) mod settings;
 mod sinks;
+pub(super) mod sites;
 mod sso;
 pub(super) mod streams;
 pub(super) mod subscriptions;
@@ -74,7 +75,7 @@ const PUBLISHER: Option<Role> = Some(Role::Publisher);
 const GROUPS: Option<Role> = Some(Role::Groups);
 
 /// All routes, by section of the API documentation.
-pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 12]> = LazyLock::new(|| {
+pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 13]> = LazyLock::new(|| {
     [
         ("Probes and metrics", probes()),
         ("Cluster", cluster()),
@@ -84,6 +85,7 @@ pub(super) static ROUTES: LazyLock<[(&str, Vec<Route>); 12]> = LazyLock::new(|| 
         ("Streams", streams()),
         ("Work queues", queues()),
         ("Flows", flows()),
+        ("Sites", sites()),
         ("Traces", traces()),
         ("Access", access()),
         ("Tenants and quotas", tenants()),
@@ -624,6 +626,18 @@ fn tenants() -> Vec<Route> {
     ]
 }
 
+fn sites() -> Vec<Route> {
+    vec![
+        get(VIEWER, "/api/v1/sites", sites::list)
+            .for_tenants()
+            .named("listSites", "List the sites that are bridged to this cluster"),
+        delete(OPERATOR, "/api/v1/sites/{name}", sites::forget)
+            .for_tenants()
+            .named("forgetSite", "Forget a retired site: its link positions, its report and its sessions")
+            .fails(&[Conflict, Timeout]),
+    ]
+}
+
 fn api() -> Vec<Route> {
     vec![
         get(ANYBODY, "/api/v1/me", keys::me)
@@ -655,6 +669,11 @@ fn api() -> Vec<Route> {
 
 /// Routes all requests to the API.
 pub fn router(node: Arc<Node>, access: Access) -> Router {
+    router_with_monitor(node, access, Arc::default())
+}
+
+/// As [`router`], with the monitor that the node's background tasks keep current.
+pub(super) fn router_with_monitor(node: Arc<Node>, access: Access, sites: Arc<sites::SiteMonitor>) -> Router {
     let routes = ROUTES.iter().flat_map(|(_, routes)| routes);
     routes
         .fold(Router::new(), |router, route| router.route(route.path, route.handler.clone()))
@@ -664,7 +683,8 @@ pub fn router(node: Arc<Node>, access: Access) -> Router {
         .fallback(reply::no_such_path)
         .method_not_allowed_fallback(reply::no_such_method)
         .layer(Extension(Arc::<mqtt::Room>::default()))
-        .layer(Extension(Arc::<live::Watch>::default()))
+        .layer(Extension(Arc::new(live::Watch::new(sites.clone()))))
+        .layer(Extension(sites))
         .layer(Extension(Arc::<topics::tree::Filters>::default()))
         .layer(Extension(Arc::<Refusals>::default()))
         .layer(Extension(access.oidc.clone()))

@@ -92,6 +92,8 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("getRetained", "/api/v1/retained/t%2F1", none.clone(), 200, r#""qos":1"#),
         ("removeRetained", "/api/v1/retained/t/1", none.clone(), 200, "null"),
         ("clearRetained", "/api/v1/retained?filter=t/%23&expected=1", none.clone(), 409, "0 messages"),
+        ("listSites", "/api/v1/sites", none.clone(), 200, r#""sites":[]"#),
+        ("forgetSite", "/api/v1/sites/oslo?force=true", none.clone(), 404, "oslo"),
         ("listDelayed", "/api/v1/delayed", none.clone(), 200, r#""topic":"t/2""#),
         ("getDelayed", "/api/v1/delayed/7", none.clone(), 404, "delayed message"),
         ("cancelDelayed", "/api/v1/delayed/x", none.clone(), 404, "delayed message"),

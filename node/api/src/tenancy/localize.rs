@@ -17,6 +17,7 @@ use crate::queues::{
     WorkerInfo, WorkerList,
 };
 use crate::settings::{BanInfo, BanPage, GeneratedUser, UserBatchResult, UserInfo, UserPage};
+use crate::sites::{SiteInfo, SiteList};
 use crate::streams::{ReaderInfo, ReaderList, StreamInfo, StreamList, StreamMessage, StreamMessagePage};
 use crate::subscriptions::{SubscriptionInfo, SubscriptionPage};
 use crate::tenants::{UserQuotas, UserQuotasPage};
@@ -138,6 +139,9 @@ localize! {
     FlowOnNode { status: nested }
     FlowStatus { last_error: text }
     FlowsImported { set: name, removed: name }
+
+    SiteList { sites: nested }
+    SiteInfo { name: name, user: name, clients: name }
 
     StreamList { streams: nested }
     StreamInfo { name: name, filters: topic }

@@ -16,6 +16,7 @@ use util::env;
 use crate::events::{Event, EventKind};
 use crate::live::Alarm;
 use crate::routes::live::LocalAlarms;
+use crate::routes::sites::SiteMonitor;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Limits the rewrites of the file while settings change in bulk.
@@ -24,7 +25,7 @@ const DEBOUNCE: Duration = Duration::from_secs(1);
 const REFRESH_MS: u64 = 60_000;
 
 /// Runs until the node stops.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<Node>, sites: Arc<SiteMonitor>) {
     let (log, mut stopping) = (node.events().clone(), node.lifecycle().stopping());
     let path: Arc<Path> = DataDir::new(&node.config().node.data_dir).events().into();
     let weak = Arc::downgrade(&node);
@@ -51,7 +52,7 @@ pub async fn run(node: Arc<Node>) {
             } => true,
         };
         let raised = match weak.upgrade().filter(|_| is_running) {
-            Some(node) => alarms.sample(&node).await,
+            Some(node) => alarms.sample(&node, &sites).await,
             None => Vec::new(),
         };
         track(&log, &mut active, raised);

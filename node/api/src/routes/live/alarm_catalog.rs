@@ -7,6 +7,8 @@ pub struct Kind {
     pub severity: Severity,
     /// Each node's report has its own cause, so reports are not merged.
     pub is_per_node: bool,
+    /// One alarm lists all affected items, so the webhook gets it again when its text changes.
+    pub is_summary: bool,
     #[cfg_attr(not(test), expect(dead_code, reason = "only the generated page shows it"))]
     condition: &'static str,
     /// The page with the fix, relative to `docs/`.
@@ -14,7 +16,7 @@ pub struct Kind {
 }
 
 const fn shared(code: &'static str, severity: Severity, condition: &'static str, docs: &'static str) -> Kind {
-    Kind { code, severity, is_per_node: false, condition, docs }
+    Kind { code, severity, is_per_node: false, is_summary: false, condition, docs }
 }
 
 const fn per_node(
@@ -23,7 +25,16 @@ const fn per_node(
     condition: &'static str,
     docs: &'static str,
 ) -> Kind {
-    Kind { code, severity, is_per_node: true, condition, docs }
+    Kind { code, severity, is_per_node: true, is_summary: false, condition, docs }
+}
+
+const fn summary(
+    code: &'static str,
+    severity: Severity,
+    condition: &'static str,
+    docs: &'static str,
+) -> Kind {
+    Kind { is_summary: true, ..shared(code, severity, condition, docs) }
 }
 
 const KINDS: &[Kind] = &[
@@ -257,6 +268,18 @@ const KINDS: &[Kind] = &[
         "A tenant's quota has refused or delayed a request within the last minute.",
         "how-to/tenants.md#quotas",
     ),
+    summary(
+        "site_silent",
+        Warning,
+        "Bridged sites have been disconnected for a minute, or have sent no heartbeat for 3 minutes.",
+        "how-to/troubleshooting.md#a-site-is-silent",
+    ),
+    summary(
+        "site_conflict",
+        Warning,
+        "Two live sites use the same name.",
+        "how-to/troubleshooting.md#two-sites-have-the-same-name",
+    ),
     shared("config_refused", Warning, "The last configuration reload failed.", "how-to/configuration.md"),
     shared(
         "archive_failing",
@@ -313,7 +336,7 @@ alarm that follows from another has that alarm's code in `caused_by`, and is not
 
     fn page() -> String {
         let mut page = HEAD.to_owned();
-        for Kind { code, severity, is_per_node, condition, docs } in KINDS {
+        for Kind { code, severity, is_per_node, condition, docs, .. } in KINDS {
             let severity = format!("{severity:?}").to_lowercase();
             let scope = if *is_per_node { ", per node" } else { "" };
             let name = docs.rsplit('/').next().unwrap();

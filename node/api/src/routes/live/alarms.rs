@@ -1,6 +1,7 @@
 //! The conditions that raise alarms. Each code needs an entry in `alarm_catalog.rs`. `helm/files/alerts.yaml` has the
 //! equivalent Prometheus rules.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use broker::{BacklogStats, UNREADABLE_REMEDY};
@@ -16,6 +17,7 @@ use crate::live::{Alarm, Severity};
 use crate::queues::QueueInfo;
 use crate::routes::expiries::{self, API_KEY, CLIENT_CA, CRL};
 use crate::routes::queues::{is_nearly_full, usage_ratio};
+use crate::routes::sites::SiteSurvey;
 
 /// With less than this many times `node.disk_free_min_bytes`, a disk counts as nearly full.
 const DISK_LOW: u64 = 16;
@@ -31,6 +33,8 @@ const CUT_OFF_MS: u64 = 1_500;
 const FLOW_WAITS_MS: u64 = 300_000;
 /// Flows that are reported by name.
 const FLOWS_MAX: usize = 20;
+/// Sites that an alarm lists by name.
+const SITES_MAX: usize = 10;
 /// Tenants that are reported by name.
 const TENANTS_MAX: usize = 100;
 /// A work queue counts as stalled once its oldest job exceeds both this age and the ack timeout.
@@ -436,6 +440,41 @@ fn queue_dead_letters(queue: &QueueInfo) -> Option<Alarm> {
     })
 }
 
+/// One alarm covers all affected sites, because the outage of a carrier silences hundreds at once.
+pub fn of_sites(sites: &SiteSurvey) -> impl Iterator<Item = Alarm> + use<> {
+    let silent = site_silent(&sites.names(|site| site.silent));
+    silent.into_iter().chain(site_conflict(&sites.names(|site| site.conflict)))
+}
+
+fn site_silent(names: &BTreeSet<&str>) -> Option<Alarm> {
+    let text = match names.len() {
+        0 => return None,
+        1 => format!("site {} has gone silent", site_list(names)),
+        count => format!("{count} sites have gone silent: {}", site_list(names)),
+    };
+    let help = "see `rookery bridge ls`, and check each site and its uplink; remove a retired one with \
+                `rookery bridge forget`";
+    Some(warning("site_silent", text, help).at(names.len() as f64))
+}
+
+fn site_conflict(names: &BTreeSet<&str>) -> Option<Alarm> {
+    let text = match names.len() {
+        0 => return None,
+        1 => format!("more than one live site is named {}", site_list(names)),
+        count => format!("{count} names are used by more than one live site: {}", site_list(names)),
+    };
+    let help = "stop the duplicate, or add its bridge again under another name";
+    Some(warning("site_conflict", text, help).at(names.len() as f64))
+}
+
+fn site_list(names: &BTreeSet<&str>) -> String {
+    let listed = names.iter().take(SITES_MAX).copied().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(SITES_MAX) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
 /// What the last minute of a node shows.
 pub fn of_track(name: &str, track: &Track) -> Vec<Alarm> {
     let rate = |total: fn(&Totals) -> u64| track.steady_rate(total).unwrap_or(0.0);
@@ -600,6 +639,15 @@ mod tests {
             codes(alarms),
             ["messages_dropped", "reconnects", "auth_service", "auth_database", "disk_slow"]
         );
+    }
+
+    #[test]
+    fn many_silent_sites_raise_one_short_alarm() {
+        assert_eq!(site_silent(&BTreeSet::new()), None);
+        let names: Vec<String> = (0..200).map(|n| format!("s{n:03}")).collect();
+        let alarm = site_silent(&names.iter().map(String::as_str).collect()).expect("an alarm");
+        assert_eq!(alarm.value, Some(200.0));
+        assert!(alarm.text.ends_with("s008, s009 and 190 more"), "{}", alarm.text);
     }
 
     #[test]

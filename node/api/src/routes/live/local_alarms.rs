@@ -1,5 +1,7 @@
 //! The alarms that a node can tell without asking another: its own, and those of the whole cluster.
 
+use std::sync::Arc;
+
 use server::Node;
 use util::env;
 
@@ -9,6 +11,7 @@ use super::track::Track;
 use super::vitals::Vitals;
 use crate::live::Alarm;
 use crate::routes::queues;
+use crate::routes::sites::SiteMonitor;
 use crate::sight::is_cut_off;
 
 /// A node that has just started has an outdated view of the cluster, and may not have found the leader.
@@ -22,7 +25,7 @@ pub struct LocalAlarms {
 
 impl LocalAlarms {
     /// The subject of each is what identifies it among those of its code, which may be a node.
-    pub async fn sample(&mut self, node: &Node) -> Vec<Alarm> {
+    pub async fn sample(&mut self, node: &Node, sites: &Arc<SiteMonitor>) -> Vec<Alarm> {
         let Some(member) = node.member() else { return Vec::new() };
         let mut vitals = Vitals::local(node, &member);
         let mut all = std::mem::take(&mut vitals.alarms);
@@ -30,6 +33,7 @@ impl LocalAlarms {
         all.extend(alarms::of_track(&node.info().name, &self.track));
         if member.broker.node.has_lease() {
             self.settled_at_ms = Some(0);
+            sites.survey(&member).await;
         }
         if *self.settled_at_ms.get_or_insert(env::boot_ms() + STARTUP_MS) <= env::boot_ms() {
             let status = member.raft.status();
@@ -46,6 +50,7 @@ impl LocalAlarms {
             let has_leader = member.raft.leadership().present_leader().is_some() && !is_cut_off(&member);
             all.extend(alarms::of_cluster(&standings, has_leader));
             all.extend(alarms::of_keys(&member));
+            all.extend(alarms::of_sites(&sites.latest()));
             all.extend(env::blocking(move || alarms::of_queues(&queues::all(&member))).await);
         }
         let identified = |alarm: Alarm| Alarm { subject: alarm_grouping::instance(&alarm).cloned(), ..alarm };

@@ -47,6 +47,7 @@ use crate::members::member_of;
 use crate::origin::api_url;
 use crate::reply::Events;
 use crate::request::Query;
+use crate::routes::sites::SiteMonitor;
 use crate::sight::is_cut_off;
 
 /// How often the nodes are asked.
@@ -112,14 +113,18 @@ impl Watcher {
 }
 
 /// The watchers of a node.
-#[derive(Default)]
 pub struct Watch {
     /// The last event; empty: there is none, and if that is new, the streams end.
     event: watch::Sender<Bytes>,
     is_running: Mutex<bool>,
+    sites: Arc<SiteMonitor>,
 }
 
 impl Watch {
+    pub fn new(sites: Arc<SiteMonitor>) -> Self {
+        Self { event: watch::Sender::default(), is_running: Mutex::default(), sites }
+    }
+
     fn join(self: &Arc<Self>, node: &Arc<Node>) -> Result<watch::Receiver<Bytes>, ApiError> {
         let mut is_running = self.is_running.lock();
         if self.event.receiver_count() >= WATCHERS_MAX {
@@ -160,7 +165,7 @@ impl Watch {
             }
             let Some(member) = node.member() else { continue };
             changes.get_or_insert_with(|| member.broker.node.changes()).mark_unchanged();
-            let live = look(&node, &member, &mut tracks).await;
+            let live = look(&node, &member, &self.sites, &mut tracks).await;
             match serde_json::to_string(&live) {
                 Ok(json) => drop(self.event.send_replace(format!("data: {json}\n\n").into())),
                 Err(error) => tracing::error!(%error, "cannot serialize the live metrics"),
@@ -170,7 +175,12 @@ impl Watch {
 }
 
 /// Asks all nodes once.
-async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<NodeId, Track>) -> Live {
+async fn look(
+    node: &Arc<Node>,
+    member: &Arc<Member>,
+    sites: &SiteMonitor,
+    tracks: &mut BTreeMap<NodeId, Track>,
+) -> Live {
     // Read this before asking the others how far they are: the log grows.
     let end = log_end(&member.raft.status());
     let asked: Vec<NodeId> = member.broker.state().cluster().live_nodes().map(|(node, ..)| node).collect();
@@ -185,6 +195,7 @@ async fn look(node: &Arc<Node>, member: &Arc<Member>, tracks: &mut BTreeMap<Node
     let of_queues = member.clone();
     let mut alarms = env::blocking(move || alarms::of_queues(&super::queues::all(&of_queues))).await;
     alarms.extend(alarms::of_keys(member));
+    alarms.extend(alarms::of_sites(&sites.latest()));
     let status = member.raft.status();
     tracks.retain(|node, _| status.members().any(|member| member.node == *node));
     let (leader, cut_off) = (member.raft.leadership().present_leader(), is_cut_off(member));

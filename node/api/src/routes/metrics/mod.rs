@@ -10,11 +10,13 @@ mod node;
 #[cfg(test)]
 mod page;
 mod queues;
+mod sites;
 mod streams;
 mod tenants;
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
@@ -29,23 +31,25 @@ use self::queues::{Queues, WorkerCounts, count_workers};
 use self::streams::Streams;
 use self::tenants::Tenants;
 use crate::reply::Text;
+use crate::routes::sites::SiteMonitor;
 
-pub async fn show(State(node): State<Arc<Node>>) -> Text {
+pub async fn show(State(node): State<Arc<Node>>, Extension(sites): Extension<Arc<SiteMonitor>>) -> Text {
     let workers = count_workers(&node).await;
     // On older kernels, counting open descriptors reads a directory.
-    let text = env::blocking(move || text(&node, workers)).await;
+    let text = env::blocking(move || text(&node, workers, &sites)).await;
     Text(([(header::CONTENT_TYPE, TEXT_FORMAT)], text).into_response())
 }
 
 /// All metrics in the text format of Prometheus. A node that does not serve clients yet, or is not in a cluster, leaves
 /// out the metrics that it does not have.
-fn text(node: &Node, workers: WorkerCounts) -> String {
+fn text(node: &Node, workers: WorkerCounts, sites: &SiteMonitor) -> String {
     let mut families = Family::read_all(node::FAMILIES, node);
     if let Some(counters) = node.mqtt().counters() {
         families.extend(Family::read_all(clients::FAMILIES, counters));
     }
     if let Some(cluster) = Cluster::of(node) {
         families.extend(Family::read_all(cluster::FAMILIES, &cluster));
+        families.extend(Family::read_all(sites::FAMILIES, &*sites.latest()));
     }
     families.extend(Family::read_all(streams::FAMILIES, &Streams::of(node)));
     families.extend(Family::read_all(queues::FAMILIES, &Queues::of(node, workers)));

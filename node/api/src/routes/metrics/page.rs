@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use prometheus::proto::MetricType;
 
 use super::family::Family;
-use super::{archive, clients, cluster, flows, node, queues, streams, tenants};
+use super::{archive, clients, cluster, flows, node, queues, sites, streams, tenants};
 
 const HEAD: &str = "# Metrics reference
 
@@ -29,6 +29,7 @@ fn page() -> String {
     section(&mut page, "Streams", streams::FAMILIES);
     section(&mut page, "Work queues", queues::FAMILIES);
     section(&mut page, "Tenants and quotas", tenants::FAMILIES);
+    section(&mut page, "Sites", sites::FAMILIES);
     section(&mut page, "Flows on this node", flows::FAMILIES);
     section(&mut page, "Node and process", node::FAMILIES);
     page
@@ -76,6 +77,7 @@ fn alerts_and_dashboard_name_existing_metrics() {
         .chain(names(streams::FAMILIES))
         .chain(names(queues::FAMILIES))
         .chain(names(tenants::FAMILIES))
+        .chain(names(sites::FAMILIES))
         .chain(names(flows::FAMILIES))
         .chain(names(node::FAMILIES))
         .collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::live::{Alarm, Live};
-use crate::routes::live::alarm_grouping;
+use crate::routes::live::{alarm_catalog, alarm_grouping};
 
 /// How long an alarm must be active before it is raised. A quick restart of a node stays below this.
 const RAISE_AFTER_MS: u64 = 10_000;
@@ -63,9 +63,11 @@ impl Ledger {
         };
         let mut changes = Vec::new();
         for alarm in live.alarms.iter().filter(|alarm| alarm.caused_by.is_none()) {
-            // Nodes share an ID, so one that stays raised must not hide the next node.
+            let is_summary = alarm_catalog::find(&alarm.code).is_some_and(|kind| kind.is_summary);
+            // Nodes or sites share an ID, so one that stays raised must not hide the next.
             let is_new = self.0.get(&alarm_grouping::id(alarm)).is_none_or(|last| {
                 last.status == Status::Cleared
+                    || (is_summary && alarm.text != last.alarm.text)
                     || alarm.nodes.iter().any(|node| !last.alarm.nodes.contains(node))
             });
             if is_new {
@@ -131,6 +133,19 @@ mod tests {
             ledger.record(change);
         }
         texts
+    }
+
+    #[test]
+    fn a_summary_is_sent_again_when_its_text_changes() {
+        for (code, expected) in [("site_silent", 1), ("queue_full", 0)] {
+            let alarms = vec![alarm_grouping::tests::report(code, None, None)];
+            let mut live = Live { alarms, ..Live::default() };
+            let mut ledger = Ledger::default();
+            ledger.record(ledger.changes(&live).remove(0));
+            assert!(ledger.changes(&live).is_empty());
+            live.alarms[0].text.push_str(", oslo");
+            assert_eq!(ledger.changes(&live).len(), expected, "{code}");
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use super::track::Track;
 use super::{alarm_grouping, alarms, look};
 use crate::inquiry::{Question, ask};
 use crate::live::Live;
+use crate::routes::sites::SiteMonitor;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKOFF_MIN_MS: u64 = 2_000;
@@ -56,7 +57,7 @@ impl Notifier {
     }
 
     /// Runs until the node stops.
-    pub async fn run(self: Arc<Self>, node: Weak<Node>) {
+    pub async fn run(self: Arc<Self>, node: Weak<Node>, sites: Arc<SiteMonitor>) {
         let mut sender = Sender::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -71,7 +72,7 @@ impl Notifier {
             let Some(member) = node.member() else { continue };
             // A drill has the configuration of the real cluster, and must not page its operators.
             if member.role() != state::ClusterRole::Drill && self.sync(&node, &member).await {
-                let live = look(&node, &member, &mut sender.tracks).await;
+                let live = look(&node, &member, &sites, &mut sender.tracks).await;
                 self.notify(&node, &live, &mut sender).await;
             } else {
                 sender = Sender::default();
