@@ -13,6 +13,7 @@ checkPages('busy cluster', at(''), {
   'one node': '/?node=n2',
   cluster: '/cluster',
   expiries: '/configuration/expiries',
+  sites: '/sites',
   'no page': '/none',
 });
 checkPages('empty cluster', at('empty'), { overview: '/' });
@@ -40,6 +41,17 @@ test('a member shows its commit, and no lag if its position is unknown', async (
   const text = await member(page, 'n3').innerText();
   assert.match(text, /0\.2\.0\+1a2b3c4d/);
   assert.match(text, /Replication lag\s+–/);
+  await close();
+});
+
+test('sites that need attention come first, with their figures in both directions', async () => {
+  const { page, close } = await open(`${await at('')()}#/sites`);
+  const rows = page.locator('tbody tr');
+  await rows.first().waitFor();
+  const texts = (await rows.allInnerTexts()).map((text) => text.replace(/\s+/g, ' ').trim());
+  assert.match(texts[1], /^tromso link tromso-spare connected name conflict/);
+  assert.match(texts[2], /^oslo link oslo offline for 2 hrs? silent .* 48,210 31 secs? 7 2 20 3$/);
+  assert.match(texts[4], /^narvik plain MQTT – connected paused .* – –$/);
   await close();
 });
 

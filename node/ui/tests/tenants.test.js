@@ -63,6 +63,7 @@ test('a tenant is added, limited, used with its own key and removed', async () =
     'Streams',
     'Queues',
     'Flows',
+    'Sites',
     'Access',
   ]);
   // A request that the key may not make would be among the faults.

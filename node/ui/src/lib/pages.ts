@@ -25,6 +25,7 @@ const addresses: Record<string, string> = {
   'queues/:': 'Queue',
   flows: 'Flows',
   'flows/:': 'Flow',
+  sites: 'Sites',
   access: 'Access',
   'access/:': 'Access',
   tenants: 'Tenants',
@@ -32,7 +33,7 @@ const addresses: Record<string, string> = {
 };
 
 /** The sections that a caller who is limited to a tenant can use. Its overview is the page of that tenant. */
-const tenantSections = ['clients', 'events', 'messages', 'streams', 'queues', 'flows', 'access'];
+const tenantSections = ['clients', 'events', 'messages', 'streams', 'queues', 'flows', 'sites', 'access'];
 
 /** In the order of the menu; their names are those of their texts. */
 const names = [
@@ -43,6 +44,7 @@ const names = [
   'streams',
   'queues',
   'flows',
+  'sites',
   'access',
   'tenants',
   'cluster',

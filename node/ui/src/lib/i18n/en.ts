@@ -9,6 +9,7 @@ import messages from './en/messages';
 import overview from './en/overview';
 import queues from './en/queues';
 import reasons from './en/reasons';
+import sites from './en/sites';
 import streams from './en/streams';
 import tenants from './en/tenants';
 
@@ -24,6 +25,7 @@ export default {
   overview,
   queues,
   reasons,
+  sites,
   streams,
   tenants,
 };

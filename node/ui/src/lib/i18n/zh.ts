@@ -9,6 +9,7 @@ import messages from './zh/messages';
 import overview from './zh/overview';
 import queues from './zh/queues';
 import reasons from './zh/reasons';
+import sites from './zh/sites';
 import streams from './zh/streams';
 import tenants from './zh/tenants';
 
@@ -24,6 +25,7 @@ export default {
   overview,
   queues,
   reasons,
+  sites,
   streams,
   tenants,
 };

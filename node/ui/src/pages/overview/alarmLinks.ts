@@ -44,6 +44,9 @@ export function alarmLinks(code: string, subject: string, node?: string): Link[]
       return [['flow', href(['flows', subject])]];
     case 'flow_loses':
       return [['flows', href(['flows'])]];
+    case 'site_silent':
+    case 'site_conflict':
+      return [['sites', href(['sites'])]];
     case 'tenant_at_quota':
       return [
         ['tenant', href(['tenants', subject])],

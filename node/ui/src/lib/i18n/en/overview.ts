@@ -19,6 +19,7 @@ export default {
     node_down: 'restart it, or decommission it if it will not return',
     config_refused: 'fix the error in its configuration: the node cannot restart until then',
     tenant_at_quota: 'check its usage, and raise the quota if the load is expected',
+    site_silent: 'check each site and its uplink; remove a retired one with `rookery bridge forget`',
     archive_gap: 'the archive heals itself; the overview lists the periods that can still be restored',
     backlog_budget: 'drain or purge the largest backlogs, or raise limits.max_backlog_bytes',
     'messages_discarded/queue_full':
@@ -44,6 +45,7 @@ export default {
     deadLetters: 'View dead letters',
     flow: 'View flow',
     flows: 'View flows',
+    sites: 'View sites',
     tenant: 'View tenant',
     expiries: 'View expiries',
     configuration: 'View configuration',

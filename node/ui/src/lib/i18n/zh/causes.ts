@@ -122,6 +122,7 @@ export const causes = {
   'too many filters in one SUBSCRIBE': '单个 SUBSCRIBE 中的过滤器过多',
   'too many distinct wildcard patterns or share names: unsubscribe from some':
     '不同的通配符模式或共享名过多，请取消部分订阅',
+  'an earlier message of the site was refused': '该站点先前的一条消息被拒绝',
 };
 
 /** What a client was refused. */

@@ -52,6 +52,8 @@ const texts: typeof en = {
     crl_expired: '吊销列表已过期',
     api_key_expires: 'API 密钥到期',
     tenant_at_quota: '租户已达配额',
+    site_silent: '站点失联',
+    site_conflict: '站点名称冲突',
     config_refused: '配置重载失败',
     archive_failing: '归档失败',
     archive_gap: '归档存在缺口',

@@ -113,6 +113,14 @@ const texts: typeof en = {
       `租户 ${subject} 已达到配额上限`,
       '请检查其用量；如果负载符合预期，请调高配额',
     ],
+    site_silent: ({ value }) => [
+      `${value} 个站点已失联`,
+      '请检查站点及其上行链路；已停用的站点可用 `rookery bridge forget` 移除',
+    ],
+    site_conflict: ({ value }) => [
+      `${value} 个名称被多个在线站点同时使用`,
+      '请停止重复的站点，或换一个名称重新添加其桥接',
+    ],
     config_refused: ({ node }) => [
       `${node} 最近一次重新加载的配置有误`,
       '请修正配置中的错误，否则节点无法重启',
@@ -210,6 +218,7 @@ const texts: typeof en = {
     deadLetters: '查看死信',
     flow: '查看数据流',
     flows: '查看数据流',
+    sites: '查看站点',
     tenant: '查看租户',
     expiries: '查看有效期',
     configuration: '查看配置',
