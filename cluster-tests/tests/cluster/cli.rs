@@ -19,6 +19,7 @@ use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::{Value, json};
 
+use crate::site_list::REPORT;
 use crate::streams_admin::reject;
 
 const SOON: Duration = Duration::from_secs(20);
@@ -333,6 +334,9 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
     guest.subscribe(&[("hall/#", 1)]).expect("SUBACK");
     guest.disconnect().expect("disconnects");
     let url = format!("--url mqtt://{}", cluster.mqtt(3));
+    operator.run("mqtt pub", &format!("{url} --qos 1 --retain bridges/oslo {REPORT}"), "");
+    operator.run("bridge ls", "", "");
+    operator.run("bridge forget", "oslo --force", "");
     operator.run("mqtt pub", &format!("{url} --qos 1 --retain --user-property by=ann hall/door open"), "");
     let got = operator.run("mqtt sub", &format!("{url} --count 1 --within 20s hall/+"), "");
     assert!(operator.form == Form::Table || got[0]["user_properties"] == json!([["by", "ann"]]), "{got}");
@@ -509,6 +513,7 @@ fn failures_have_their_exit_codes() {
             "retained show nothing",
             "retained rm nothing",
             "delayed cancel 7",
+            "bridge forget nowhere",
             "stream read nothing",
             "stream rm nothing",
             "queue purge nothing",

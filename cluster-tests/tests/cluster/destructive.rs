@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::Target::*;
 use crate::cli::at_a_terminal;
+use crate::site_list::REPORT;
 
 const SOON: Duration = Duration::from_secs(20);
 const ROLES: [&str; 5] = ["viewer", "publisher", "groups", "operator", "admin"];
@@ -39,6 +40,8 @@ enum Target {
     FlowStatement,
     FlowDeadLetters,
     Session,
+    /// The session of a bridged site.
+    Site,
     SharedQueue,
     /// A user group with a shared subscription and one member.
     Group,
@@ -103,6 +106,8 @@ const CASES: &[Case] = &[
         route: Some(("kickClient", "DELETE clients/away", "", OPERATOR)) },
     Case { target: Session, command: Some(("clients kick", "--like away", "queued messages (3)")),
         route: Some(("kickClients", "POST clients/kick", r#"{"filter": {"like": "away"}}"#, OPERATOR)) },
+    Case { target: Site, command: Some(("bridge forget", "oslo --force", "queued messages (3)")),
+        route: Some(("forgetSite", "DELETE sites/oslo?force=true", "", OPERATOR)) },
     Case { target: SharedQueue, command: Some(("clients kick", "away", "queued for $share/g/t are discarded")),
         route: None },
     Case { target: SharedQueue, command: Some(("clients unsubscribe", "away $share/g/t", "queued for $share/g/t are discarded")),
@@ -243,6 +248,7 @@ impl Lab {
             FlowStatement => self.get("flows/f", "/definition/sql"),
             FlowDeadLetters => self.get("queues/flow:f", "/dead_letters"),
             Session => self.get("clients/away", "/queued"),
+            Site => self.get("clients/oslo", "/queued"),
             SharedQueue => json!(self.cluster.metric(1, "rookery_shared_waiting") as u64),
             Group => self.get("groups/crew", ""),
             Retained => self.get("retained/r", "/topic"),
@@ -310,6 +316,14 @@ impl Lab {
                 let body = json!({ "subscriptions": [format!("{filter} qos=1")], "session_expiry_s": 3600 });
                 self.expect("POST clients/away/subscriptions", &body.to_string());
                 self.publish("t");
+            }
+            Site => {
+                self.request("admin", "DELETE clients/oslo", "");
+                let mut site = connect(self.cluster.mqtt(1), &Options::v5("oslo").persistent());
+                site.subscribe(&[("commands", 1)]).expect("SUBACK");
+                site.publish_with("bridges/oslo", REPORT, 1, true, Props::default()).expect("a PUBACK");
+                site.disconnect().expect("disconnects");
+                self.publish("commands");
             }
             Group => {
                 self.expect("PUT groups/crew", r#"{"subscriptions": ["$share/crew/t"]}"#);

@@ -116,6 +116,7 @@ mod shared;
 mod shared_logins;
 mod site_bridge;
 mod site_link;
+mod site_list;
 mod site_plain;
 mod sparkplug_apps;
 mod stale_api;

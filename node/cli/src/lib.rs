@@ -43,6 +43,7 @@ mod rules;
 mod schemas;
 mod serve;
 mod sinks;
+mod sites;
 mod streams;
 mod subscriptions;
 mod tenants;
@@ -101,6 +102,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Topics(command) => block_on(subscriptions::run_topics(command, format)),
         Command::Listeners(command) => block_on(subscriptions::run_listeners(command, format)),
         Command::Bridge(args::BridgeCommand::Add(args)) => block_on(flows::bridge::add(args, format)),
+        Command::Bridge(args::BridgeCommand::Ls { api }) => block_on(sites::list(api, format)),
+        Command::Bridge(args::BridgeCommand::Forget(args)) => block_on(sites::forget(args, format)),
         Command::Flow(command) => block_on(flows::run(command, format)),
         Command::Schema(command) => block_on(schemas::run(command, format)),
         Command::Export(args) => block_on(definitions::export(args, format)),

@@ -13,6 +13,7 @@ use api::presubscriptions::{GroupInfo, SubscribedFilter};
 use api::queues::{DeadLetter, DeadLetterInfo, Job, JobInfo, QueueInfo, Redriven};
 use api::schemas::{SchemaDetails, SchemaInfo};
 use api::settings::{BanInfo, Checked, RuleList, UserInfo};
+use api::sites::SiteInfo;
 use api::streams::{StreamInfo, StreamMessage};
 use api::subscriptions::{SubscriptionInfo, TopicInfo};
 use api::tenants::{TenantInfo, UserQuotas};
@@ -165,6 +166,8 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("flow export", Prints::File("a file of flows")),
     ("flow import", document::<FlowsImported>()),
     ("bridge add", document::<Vec<FlowDetails>>()),
+    ("bridge ls", document::<Vec<SiteInfo>>()),
+    ("bridge forget", document::<out::Removed<String>>()),
     ("schema ls", document::<Vec<SchemaInfo>>()),
     ("schema show", document::<SchemaDetails>()),
     ("schema add", document::<SchemaDetails>()),

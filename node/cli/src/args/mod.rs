@@ -23,6 +23,7 @@ mod node;
 mod queues;
 mod retained;
 mod schemas;
+mod sites;
 mod streams;
 mod tenants;
 mod tls;
@@ -62,6 +63,7 @@ pub use node::NodeCommand;
 pub use queues::{DeadCommand, DeadSelection, JobsCommand, QueueCommand, QueueOptions};
 pub use retained::RetainedCommand;
 pub use schemas::SchemaCommand;
+pub use sites::ForgetSiteArgs;
 pub use streams::StreamCommand;
 pub use tenants::{QuotaArgs, TenantsCommand};
 pub use tls::TlsArgs;
@@ -156,7 +158,7 @@ pub enum Command {
     /// Send messages and events to databases, services and other brokers.
     #[command(subcommand)]
     Flow(FlowCommand),
-    /// Connect this site to a central broker, without losing messages in an outage.
+    /// Connect this site to a central broker, or list the sites of this cluster.
     #[command(subcommand)]
     Bridge(BridgeCommand),
     /// Manage the Protobuf schemas that flows decode payloads with.
