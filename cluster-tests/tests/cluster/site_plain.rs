@@ -1,10 +1,12 @@
 //! What a site bridge does without the center's cooperation, and therefore with any MQTT broker.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster_tests::backlog::connect;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::cluster::cli::{self, run_json};
+use cluster_tests::faults::DelayProxy;
 use cluster_tests::mqtt::{Client, Options, Prop, Props, Publish, prop};
 use cluster_tests::wait::eventually;
 
@@ -76,7 +78,7 @@ impl Pair {
 #[test]
 fn a_filter_narrowed_while_paused_is_unsubscribed_and_keeps_its_queued_messages() {
     let mut pair = Pair::start();
-    pair.bridge("--down cmd/#");
+    pair.bridge("--down cmd/# --with link=false");
     pair.wait_for_commands();
     run(&pair.site, "flow pause s-down");
     flow(pair.site.api(1), &["set", "s-down", r#"SELECT payload FROM "cmd/valve""#]);
@@ -100,12 +102,12 @@ fn a_bridge_that_is_added_again_fetches_retained_values_and_sheds_unknown_filter
     let pair = Pair::start();
     let mut backend = connect(pair.center.mqtt(1), &Options::v5("backend"));
     retain(&mut backend, "cmd/limit", "5");
-    pair.bridge("--down cmd/# --down cameras/+/raw/#");
+    pair.bridge("--down cmd/# --down cameras/+/raw/# --with link=false");
     pair.wait_for_commands();
     run(&pair.site, "flow rm s-down --yes");
     retain(&mut connect(pair.site.mqtt(1), &Options::v5("panel")), "cmd/limit", "");
     backend.publish("cameras/1/raw/left", "picture", 1).expect("PUBACK");
-    pair.bridge("--down cmd/#");
+    pair.bridge("--down cmd/# --with link=false");
     assert_eq!(next(&mut listen(&pair.site, "device", "cmd/limit")), "5");
     eventually("the site unsubscribes", ARRIVES, || {
         (!pair.has_subscription("cameras/+/raw/#")).then_some(())
@@ -283,4 +285,55 @@ fn retained_changes_outlast_a_burst_that_overflows_the_buffer() {
     let mut texts = backend.texts(3, ARRIVES).expect("the last change of each topic");
     texts.sort();
     assert_eq!(texts, ["", "new", "the end"]);
+}
+
+#[test]
+fn a_command_with_the_properties_of_a_reading_is_not_an_echo() {
+    for link in [true, false] {
+        let pair = Pair::start();
+        pair.bridge(&format!("{BOTH_WAYS} --down s/plant/# --with link={link}"));
+        pair.wait_for_commands();
+        let mut backend = listen(&pair.center, "backend", "s/plant/valve");
+        let mut device = listen(&pair.site, "device", "cmd/valve");
+        device.subscribe(&[("s/#", 1)]).expect("SUBACK");
+        device.publish("plant/valve", "open", 1).expect("PUBACK");
+        let reading = backend.recv(ARRIVES).expect("the reading");
+        backend.publish_with("cmd/valve", "open", 1, false, reading.props).expect("PUBACK");
+        // The real echo would arrive first.
+        let command = device.recv(ARRIVES).expect("the command");
+        assert_eq!((&*command.topic, origin_id(&command)), ("cmd/valve", None), "link={link}");
+    }
+}
+
+#[test]
+fn retained_values_set_at_qos_0_during_an_outage_arrive_without_a_link() {
+    let pair = Pair::start();
+    let uplink = DelayProxy::start(pair.center.mqtt(1), Duration::ZERO).expect("a proxy");
+    run(
+        &pair.site,
+        &format!(
+            "bridge add s mqtt://{} --down cmd/# --with link=false --with client_id=box",
+            uplink.address()
+        ),
+    );
+    pair.wait_for_commands();
+    let mut device = listen(&pair.site, "device", "cmd/#");
+    let mut backend = connect(pair.center.mqtt(1), &Options::v5("backend"));
+    let mut set = |values: &[(&str, &str, u8)]| {
+        for (topic, value, qos) in values {
+            backend.retain(topic, value, *qos).expect("published");
+        }
+    };
+    set(&[("cmd/a", "unchanged", 0), ("cmd/b", "old", 0), ("cmd/c", "command", 1)]);
+    device.texts(3, ARRIVES).expect("the first values");
+    eventually("the command is acknowledged", ARRIVES, || {
+        (get(pair.center.api(1), "clients/box")["queued"] == 0).then_some(())
+    });
+    uplink.set_cut(true);
+    run(&pair.center, "clients kick box --keep-session");
+    set(&[("cmd/b", "new", 0), ("cmd/d", "superseded", 0), ("cmd/d", "queued", 1)]);
+    uplink.set_cut(false);
+    assert_eq!(device.texts(2, ARRIVES).expect("the changes"), ["queued", "new"]);
+    set(&[("cmd/e", "end", 1)]);
+    assert_eq!(next(&mut device), "end");
 }

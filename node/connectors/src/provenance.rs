@@ -85,6 +85,24 @@ impl Provenance {
             .is_some_and(|seal| seal.count >= limit && seal.is_signed_by(&sealer.public_key))
     }
 
+    /// Whether the last mark is that of leaving `cluster`. The message is an echo, unless a client has copied the mark.
+    pub fn is_apparent_echo(properties: &[u8], cluster: &str) -> bool {
+        marks(properties).last() == Some(cluster)
+    }
+
+    pub(crate) fn mark_apparent_echo(mut properties: Vec<u8>, cluster: &str) -> Vec<u8> {
+        // Both strings are short.
+        let _ = encode::user_property(&mut properties, HOPS, cluster);
+        properties
+    }
+
+    /// Removes the mark of an [apparent echo](Self::is_apparent_echo) that has turned out to be a new message.
+    #[must_use]
+    pub fn without_echo_mark(self, cluster: &str) -> Self {
+        let is_kept = |property: &Property<'_>| !matches!(property, Property::UserProperty(HOPS, mark) if *mark == cluster);
+        Self { properties: retain(&self.properties, is_kept), ..self }
+    }
+
     /// Whether the message has crossed a bridge.
     pub fn is_bridged(&self) -> bool {
         marks(&self.properties).next().is_some()

@@ -194,7 +194,12 @@ impl Plan {
     pub fn provenance(&self, waiting: &Waiting, arrival: &Arrival, fields: Option<&Value>) -> Provenance {
         let message = &*arrival.message;
         if self.inlet.is_some() {
-            return Provenance::trusted(message.properties(), 0);
+            let provenance = Provenance::trusted(message.properties(), 0);
+            return if self.is_apparent_echo(arrival) {
+                provenance.without_echo_mark(&self.context.cluster)
+            } else {
+                provenance
+            };
         }
         // The view hides flows outside the tenant, and its clients may have any local ID.
         if waiting.arrival.message.publisher().starts_with(CLIENT_PREFIX) {
@@ -209,6 +214,17 @@ impl Plan {
         let content =
             Content { topic: topic.as_deref().unwrap_or(message.topic()), payload: message.payload() };
         Provenance::of_client(self.context.sealer.as_deref(), content, message.properties())
+    }
+
+    fn is_apparent_echo(&self, arrival: &Arrival) -> bool {
+        self.inlet.is_some()
+            && self.context.site.is_some()
+            && Provenance::is_apparent_echo(arrival.message.properties(), &self.context.cluster)
+    }
+
+    /// Whether a site bridge has received a message with this cluster's marks, on a topic that this cluster sends.
+    pub fn is_echo(&self, arrival: &Arrival) -> bool {
+        self.is_apparent_echo(arrival) && self.topology.may_send(arrival.message.topic())
     }
 
     /// Why this node cannot use the definition.

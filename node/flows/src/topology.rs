@@ -70,6 +70,13 @@ impl Topology {
         };
     }
 
+    /// Whether any flow can publish to this topic of a remote broker.
+    pub fn may_send(&self, remote: &str) -> bool {
+        let routes = self.0.read();
+        let mut outbound = routes.values().filter(|route| route.direction == Direction::Outbound);
+        outbound.any(|route| route.prefix.is_none() || route.original(remote).is_some())
+    }
+
     /// Searches the routes of the flows that belong to the same tenant as `flow`.
     pub fn find<T>(
         &self,

@@ -1,6 +1,6 @@
 //! What the cluster remembers of a source's session at the remote broker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,9 @@ use crate::Context;
 
 /// See [`Source::checkpoint`](crate::Source::checkpoint).
 const BYTES_MAX: usize = 64 << 10;
+
+/// The hash of the last retained QoS 0 payload that a flow has received, by the hash of its topic.
+pub type RetainedDigests = BTreeMap<u64, u64>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -17,6 +20,9 @@ pub struct Checkpoint {
     pub incarnation: String,
     /// The filters that the session may have. MQTT has no way to list them.
     pub filters: BTreeSet<Box<str>>,
+    /// `None`: they are unknown, or too many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained: Option<RetainedDigests>,
 }
 
 impl Checkpoint {
@@ -26,6 +32,7 @@ impl Checkpoint {
             client_id: text.to_owned(),
             incarnation: context.cluster.to_string(),
             filters: BTreeSet::new(),
+            retained: None,
         })
     }
 

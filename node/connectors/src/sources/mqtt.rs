@@ -1,15 +1,20 @@
 //! Topics of a remote MQTT broker. Messages wait there in a persistent session, also while another node takes over, and
 //! are acknowledged when they are done.
 
+mod retained;
+mod snapshot;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::mqtt::{Packet, QoS, decode_from_server, topic};
+use ::mqtt::{Packet, QoS, Version, decode_from_server, topic};
 use futures::future::ready;
 use site_link::{Annotation, stable_hash};
 use tokio::time::timeout;
 use util::env;
 
+use self::retained::RetainedRecovery;
+use self::snapshot::Fetcher;
 use super::{Done, Loss, Next, Record, Source, SourceError};
 use crate::mqtt::broker::{Broker, Identity, NODE};
 use crate::mqtt::checkpoint::Checkpoint;
@@ -20,7 +25,7 @@ use crate::mqtt::reader::Reader;
 use crate::mqtt::session::Session;
 use crate::mqtt::site::SiteEnd;
 use crate::tls;
-use crate::{BadTarget, Content, Context, Options};
+use crate::{BadTarget, Content, Context, Options, Provenance};
 
 /// How long to wait for messages.
 const MOMENT: Duration = Duration::from_millis(500);
@@ -42,6 +47,8 @@ struct Topics {
     resumed: Option<Checkpoint>,
     /// `Some` once this source is the reader of the link's session.
     link: Option<Arc<Link>>,
+    /// `Some` for a site bridge, once it is attached.
+    recovery: Option<RetainedRecovery>,
 }
 
 pub fn source(
@@ -80,6 +87,7 @@ pub fn source(
         name: env::random_u64(),
         resumed: None,
         link: None,
+        recovery: None,
     }))
 }
 
@@ -105,7 +113,28 @@ impl Topics {
                 reader
             })
         })?;
+        self.recovery = self.start_recovery();
         Ok(self.link.insert(link).clone())
+    }
+
+    fn start_recovery(&self) -> Option<RetainedRecovery> {
+        // Before MQTT 5, live messages lose their retain flag.
+        if self.context.site.is_none() || self.broker.version != Version::V5 {
+            return None;
+        }
+        let fetcher = Fetcher {
+            broker: self.broker.clone(),
+            context: self.context.clone(),
+            client_id: format!("{}-retained", self.identity.client_id),
+            filters: self.filters.clone(),
+            patience: self.patience,
+        };
+        Some(match &self.resumed {
+            Some(resumed) if !self.lacks_retained() => {
+                RetainedRecovery::resume(fetcher, resumed.retained.clone())
+            }
+            _ => RetainedRecovery::new(fetcher),
+        })
     }
 
     /// Whether a site may resume a session whose retained messages went to a predecessor.
@@ -126,6 +155,7 @@ impl Topics {
             client_id: self.identity.client_id.clone(),
             incarnation: incarnation.to_owned(),
             filters: reader.obsolete_filters().clone(),
+            retained: self.recovery.as_ref().and_then(RetainedRecovery::checkpoint),
         })
     }
 
@@ -135,11 +165,16 @@ impl Topics {
         link.update(|session| {
             take_error(session).map_or(Ok(()), Err).map(|()| session.connect(self.patience))
         })?;
-        let poll = |session: &mut Session| match session.take_arrivals(max) {
-            arrivals if arrivals.is_empty() => take_error(session).map(Err),
+        let mut poll = |session: &mut Session| match session.take_arrivals(max) {
+            arrivals if arrivals.is_empty() => {
+                if let Some(recovery) = &mut self.recovery {
+                    recovery.advance(session);
+                }
+                take_error(session).map(Err)
+            }
             arrivals => Some(Ok(arrivals)),
         };
-        let arrivals = match timeout(MOMENT, link.wait(poll)).await {
+        let arrivals = match timeout(MOMENT, link.wait(&mut poll)).await {
             Ok(arrivals) => arrivals,
             // An empty result means that the subscriptions work, so it has to wait for the connection.
             Err(_) => {
@@ -148,6 +183,9 @@ impl Topics {
             }
         };
         let records: Vec<Record> = arrivals?.iter().filter_map(|arrival| self.record(arrival)).collect();
+        if let Some(recovery) = &mut self.recovery {
+            records.iter().for_each(|record| recovery.observe(record));
+        }
         // No checkpoint lists the filters of a removed flow, or those that were added after a backup.
         if self.context.site.is_some()
             && let Some(stray) =
@@ -167,7 +205,7 @@ impl Topics {
         };
         let content = Content { topic: publish.topic, payload: publish.payload };
         let is_wanted = !arrival.is_echo && self.names(publish.topic);
-        let properties = is_wanted.then(|| self.hops.admit(content, &publish.forward_properties())).flatten();
+        let properties = is_wanted.then(|| self.admit(content, &publish.forward_properties())).flatten();
         let Annotation { queued, is_upgraded, .. } = arrival.annotation;
         let id = match queued {
             // A center that was rolled back gives its positions to other messages.
@@ -194,6 +232,22 @@ impl Topics {
             expires: arrival.expires,
             is_sequenced: queued.is_some(),
         })
+    }
+
+    /// As [`Hops::admit`], except that a site bridge leaves an apparent echo to its flow: a seal covers only the last
+    /// topic level, and only the flow knows which topics the site sends.
+    fn admit(&self, content: Content<'_>, properties: &[u8]) -> Option<Vec<u8>> {
+        let admitted = self.hops.admit(content, properties);
+        let cluster = &self.context.cluster;
+        if admitted.is_some()
+            || self.context.site.is_none()
+            || !Provenance::is_apparent_echo(properties, cluster)
+        {
+            return admitted;
+        }
+        let as_new =
+            self.hops.admit(content, &Provenance::trusted(properties, 0).derived().into_properties())?;
+        Some(Provenance::mark_apparent_echo(as_new, cluster))
     }
 
     /// Whether FROM has the topic. The broker may still have subscriptions of an earlier definition.
@@ -237,12 +291,23 @@ impl Drop for Topics {
 
 impl Source for Topics {
     fn next(&mut self, max: usize) -> Next<'_> {
-        Box::pin(async move { self.read(max).await.map_err(SourceError::Read) })
+        Box::pin(async move {
+            let read = self.read(max).await;
+            if let (Err(_), Some(link), Some(recovery)) = (&read, &self.link, &mut self.recovery)
+                && link.inspect(Session::health).is_none()
+            {
+                recovery.disconnected();
+            }
+            read.map_err(SourceError::Read)
+        })
     }
 
     fn done(&mut self, upto: u64) -> Done<'_> {
         if let Some(link) = &self.link {
             link.update(|session| session.inbox.done(upto));
+        }
+        if let Some(recovery) = &mut self.recovery {
+            recovery.done(upto);
         }
         Box::pin(ready(Ok(())))
     }

@@ -209,6 +209,9 @@ fn evaluate(
     is_inline: bool,
 ) -> Option<Evaluated> {
     let (statement, arrival) = (&checked.statement, &*plan.view(&waiting.arrival));
+    if plan.is_echo(arrival) {
+        return Some(Evaluated::Unmatched);
+    }
     let (id, fields) = (waiting.id.to_string(), arrival.fields());
     let candidates = plan.births.as_deref().map(|store| Candidates::find(store, &plan.context.flow, waiting));
     let births = candidates.as_ref().map(Candidates::births).unwrap_or_default();
