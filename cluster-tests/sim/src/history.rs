@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
+use site_link::Annotation;
 use state::{Epoch, Incarnation};
 
 use super::actors::{Phase, cast};
@@ -287,7 +288,7 @@ pub enum Event {
     AnswerConfirmed { attempt: Attempt, answer: Answer, sent_ms: u64 },
     /// A redrive has returned. It covers the dead letters with these ids.
     Redriven { letters: Range<u64> },
-    /// A reader or worker got a packet that it never should, such as a SUBACK with an error.
+    /// A reader, worker or site got a packet that it never should, such as a SUBACK with an error.
     Unexpected { packet: String },
     /// A PUBLISH on a `$presence` topic that arrived.
     Presence(PresenceReport),
@@ -324,6 +325,10 @@ pub enum Event {
     Replayed { filter: String, since_ms: u64, offset: u64, node: usize },
     /// An order is about to be sent, perhaps again.
     Ordering { message: MessageId },
+    /// A successful PUBACK on a site link.
+    Uplinked { message: MessageId },
+    /// A delivery on a site link. `None` is the deletion of a retained message.
+    Downlinked { message: Option<MessageId>, annotation: Annotation },
     /// A probe has succeeded.
     Served { node: usize, probe: Probe },
     /// One node of a healthy cluster is now hung, slow or reachable in one direction only.

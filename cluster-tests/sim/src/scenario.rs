@@ -51,6 +51,8 @@ pub struct Sinks {
     pub redrives: bool,
     /// The number of a message that no worker completes.
     stuck_job: Option<u64>,
+    /// A linked site takes part, with its own stream and work queue.
+    pub has_site: bool,
 }
 
 impl Sinks {
@@ -67,6 +69,7 @@ impl Sinks {
             purges: rng.chance(60),
             redrives: rng.chance(60),
             stuck_job: rng.chance(50).then(|| rng.between(10, 100)),
+            has_site: rng.chance(80),
         })
     }
 

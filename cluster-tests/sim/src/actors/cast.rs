@@ -239,6 +239,21 @@ pub const ORDERS_WINDOW_MS: u64 = 6_000;
 pub const RETRIER: &str = "pub-o";
 pub const ORDERS_MAX: u64 = 1_000;
 
+/// The two connections of a linked site. The uplink publishes to [`SITE_TOPICS`] topics.
+pub const SITE_UPLINK: &str = "site-up";
+pub const SITE_DOWNLINK: &str = "site-down";
+const SITE_TOPICS: u64 = 3;
+/// A client of the center that sets and deletes a retained message at QoS 0.
+pub const SETPOINT_PUBLISHER: &str = "setpoint";
+/// The downlink's filter, which matches the setpoint and the uplink's messages.
+pub const SITE_FILTER: &str = "u/#";
+/// A stream of the uplink's messages, without a deduplication window.
+pub const SITE_STREAM: &str = "site-log";
+pub const SITE_STREAM_FILTER: &str = "u/site-up/+";
+/// A work queue without workers. It is often full, and then refuses two of the uplink's topics.
+pub const SITE_QUEUE: &str = "site-jobs";
+pub const SITE_QUEUE_FILTERS: [&str; 2] = ["u/site-up/0", "u/site-up/1"];
+
 pub const WORK_QUEUE: &str = "jobs";
 pub const JOB_FILTER: &str = "j/#";
 pub const JOB_ATTEMPTS: u32 = 3;
@@ -286,7 +301,7 @@ pub fn delay_s(number: u64) -> u64 {
 /// The names of all publishers.
 const PUBLISHERS: [&[&str]; 12] = [
     &TENANT_PUBLISHERS,
-    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER, RETRIER],
+    &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER, RETRIER, SITE_UPLINK, SETPOINT_PUBLISHER],
     &EDGES,
     &[FLOODING_PUBLISHER],
     &QOS1_PUBLISHERS,
@@ -308,6 +323,7 @@ pub fn publisher(name: &str) -> Option<&'static str> {
 pub fn topic(message: MessageId) -> String {
     match message.publisher {
         JOB_PUBLISHER | STREAM_PUBLISHER => format!("{}/{}", topic_of(message.publisher), key(message)),
+        SITE_UPLINK => format!("{}/{}", topic_of(SITE_UPLINK), message.number % SITE_TOPICS),
         publisher => topic_of(publisher),
     }
 }
@@ -324,6 +340,7 @@ pub fn topic_of(publisher: &str) -> String {
         STREAM_PUBLISHER => "f",
         JOB_PUBLISHER => "j",
         RETRIER => "o",
+        SITE_UPLINK | SETPOINT_PUBLISHER => "u",
         p if EDGES.contains(&p) => "b",
         p if DIRECT_PUBLISHERS.contains(&p) => "c",
         p if SHARED_PUBLISHERS.contains(&p) => "s",

@@ -21,6 +21,7 @@ mod replayer;
 mod retrier;
 mod rival;
 mod sink_operator;
+mod site;
 mod stream_reader;
 mod subscriber;
 mod tenants;
@@ -359,6 +360,11 @@ impl Cast {
         actors.extend(sinks.redrives.then(|| sink_operator::redrive(stage()).boxed_local()));
         if is_timed {
             actors.extend([replayer::run(stage()).boxed_local(), retrier::run(stage()).boxed_local()]);
+        }
+        if sinks.has_site {
+            actors.extend(site::clients(&mut stage));
+            self.first.push((cast::SITE_DOWNLINK, cast::SITE_FILTER));
+            self.mortal += site::MORTAL;
         }
         self.share_host(sim, "sinks", actors);
         self.first.push((cast::SINK_OPERATOR, cast::JOB_FILTER));

@@ -8,13 +8,15 @@ use state::{QueueOptions, StreamConfig, StreamOptions, WorkQueueConfig};
 
 use super::cast::{
     ACK_TIMEOUT_MS, ARCHIVE, JOB_ATTEMPTS, JOB_FILTER, JOB_KEY, ORDERS, ORDERS_FILTER, ORDERS_WINDOW_MS,
-    RECENT, SINK_OPERATOR, STREAMS, StreamSpec, WORK_QUEUE,
+    RECENT, SINK_OPERATOR, SITE_QUEUE, SITE_QUEUE_FILTERS, SITE_STREAM, SITE_STREAM_FILTER, STREAMS,
+    StreamSpec, WORK_QUEUE,
 };
 use super::{Phase, Stage};
 use crate::history::{Event, Purge};
 use crate::scenario::Sinks;
 
 const BACKOFF_MS: u64 = 50;
+const SITE_QUEUE_JOBS_MAX: u64 = 3;
 /// Longer than any run, clock jumps included.
 const DEDUP_WINDOW_MS: u64 = 3_600_000;
 
@@ -48,6 +50,14 @@ async fn declare_all(broker: Arc<Broker>, sinks: Sinks) -> Result<(), SinkError>
     }
     let options = StreamOptions { dedup_window_ms: Some(ORDERS_WINDOW_MS), ..StreamOptions::default() };
     broker.streams.declare_with(ORDERS, StreamConfig::new(vec![ORDERS_FILTER.into()]), options, true).await?;
+    if sinks.has_site {
+        broker.streams.declare(SITE_STREAM, StreamConfig::new(vec![SITE_STREAM_FILTER.into()]), true).await?;
+        let queue = WorkQueueConfig {
+            max_messages: Some(SITE_QUEUE_JOBS_MAX),
+            ..WorkQueueConfig::new(SITE_QUEUE_FILTERS.map(Box::from).into())
+        };
+        broker.work_queues.declare(SITE_QUEUE, queue, true).await?;
+    }
     let queue = WorkQueueConfig {
         max_attempts: JOB_ATTEMPTS,
         ack_timeout_ms: ACK_TIMEOUT_MS,

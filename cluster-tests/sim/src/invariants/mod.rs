@@ -17,6 +17,7 @@ mod identity;
 mod jobs;
 mod key_order;
 mod leased;
+mod linked;
 mod newest_stays;
 mod node_epochs;
 mod older_closed;
@@ -116,6 +117,9 @@ impl Invariants {
             all.push(Box::new(jobs::Jobs::new(sinks)));
             all.push(Box::new(attempts::Attempts::new(scenario)));
             all.push(Box::new(released::Released::default()));
+            if sinks.has_site {
+                all.push(Box::new(linked::Linked::default()));
+            }
             if sinks.is_ordered {
                 all.push(Box::new(key_order::KeyOrder::default()));
             }

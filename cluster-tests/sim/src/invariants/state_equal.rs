@@ -2,7 +2,7 @@
 //!
 //! Two nodes that have applied the same entry agree on the clock, the counts and the sizes of streams and work queues at
 //! any moment. Once nothing happens any more, they also agree on owners, subscriptions, queues, epochs, retained messages,
-//! streams, the places of their readers, and work queues. They would drift apart if
+//! streams, the places of their readers, work queues and linked sites. They would drift apart if
 //! `apply` depended on anything but the log (a local clock, the order of a hash map), or if a snapshot was incomplete.
 //! Seen to fail when `Command::Tick` adds a random millisecond on each node (state/machine/mod.rs): seeds 1 and 2.
 
@@ -44,7 +44,7 @@ impl StateEqual {
         sessions.extend(WILL_CLIENTS);
         sessions.extend([SHARED_PUBLISHERS[1], MEMBERS[0], cast::LAPSING, cast::PASSING]);
         sessions.extend(cast::PERSISTENT_READERS);
-        sessions.extend([cast::STREAM_PUBLISHER, cast::PERSISTENT_WORKER]);
+        sessions.extend([cast::STREAM_PUBLISHER, cast::PERSISTENT_WORKER, cast::SITE_DOWNLINK]);
         Self { sessions, seen: BTreeMap::new() }
     }
 
@@ -68,6 +68,7 @@ impl StateEqual {
         text.push_str(&format!("retained: {retained:?}\n"));
         let places: Vec<_> = state.places().iter().collect();
         text.push_str(&format!("{:?}\n{places:?}\n{:?}\n", state.streams(), state.work_queues()));
+        text.push_str(&format!("{:?}\n", state.sites()));
         Some(text)
     }
 }
