@@ -1,6 +1,6 @@
 //! The traffic of an idle site over TLS, from the kernel's counters. A proxy would hide ACKs and TCP keepalives.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -18,6 +18,8 @@ use crate::stdout;
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 /// Outlasts the status reports that the warm-up causes.
 const SETTLE_TIME: Duration = Duration::from_secs(12);
+/// How often to look for new connections, whose counters vanish when they close.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The keep-alive of the plain client.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -27,30 +29,27 @@ pub struct Idle {
     pub ip_bytes: u64,
 }
 
-/// Totals of a listener's connections, in both directions.
+/// Totals of a connection, in both directions.
 struct Counters {
-    peers: BTreeSet<String>,
     payload_bytes: u64,
     segments: u64,
 }
 
-impl Counters {
-    fn read(listener: SocketAddr) -> io::Result<Self> {
-        let filter = ["state", "established", "src", &listener.to_string()];
-        let sockets = stdout(Command::new("ss").arg("-tinHO").args(filter))?;
-        let sum = |key: &str| -> u64 {
-            sockets.split_whitespace().filter_map(|word| word.strip_prefix(key)?.parse::<u64>().ok()).sum()
+/// The counters of a listener's connections, by the client's address.
+fn connections(listener: SocketAddr) -> io::Result<BTreeMap<String, Counters>> {
+    let filter = ["state", "established", "src", &listener.to_string()];
+    let sockets = stdout(Command::new("ss").arg("-tinHO").args(filter))?;
+    let parse = |line: &str| {
+        let field = |key: &str| -> u64 {
+            line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse().ok()).unwrap_or(0)
         };
-        Ok(Counters {
-            peers: sockets
-                .lines()
-                .filter_map(|line| line.split_whitespace().nth(3))
-                .map(String::from)
-                .collect(),
-            payload_bytes: sum("bytes_sent:") + sum("bytes_received:"),
-            segments: sum("segs_out:") + sum("segs_in:"),
-        })
-    }
+        let counters = Counters {
+            payload_bytes: field("bytes_sent:") + field("bytes_received:"),
+            segments: field("segs_out:") + field("segs_in:"),
+        };
+        Some((line.split_whitespace().nth(3)?.to_owned(), counters))
+    };
+    Ok(sockets.lines().filter_map(parse).collect())
 }
 
 pub fn measure(contender: &Contender, period: Duration) -> io::Result<Idle> {
@@ -60,21 +59,28 @@ pub fn measure(contender: &Contender, period: Duration) -> io::Result<Idle> {
     warm_up(&mut sensor, &mut Backend::subscribe(&center)?)?;
     wait::pass(SETTLE_TIME);
 
-    let before = Counters::read(center.tls)?;
-    let end = Instant::now() + period;
+    let before = connections(center.tls)?;
+    let mut after = BTreeMap::new();
+    let mut ping_at = Instant::now();
+    let end = ping_at + period;
     while Instant::now() < end {
-        sensor.ping()?;
-        pass_until(end.min(Instant::now() + PING_INTERVAL));
+        if Instant::now() >= ping_at {
+            sensor.ping()?;
+            ping_at += PING_INTERVAL;
+        }
+        pass_until(end.min(Instant::now() + POLL_INTERVAL));
+        after = connections(center.tls)?;
+        if after.is_empty() || after.keys().any(|peer| !before.contains_key(peer)) {
+            return Err(io::Error::other("the site did not stay connected, so the counters are incomplete"));
+        }
     }
-    let after = Counters::read(center.tls)?;
-    if before.peers.is_empty() || before.peers != after.peers {
-        let change = format!("from {:?} to {:?}", before.peers, after.peers);
-        return Err(io::Error::other(format!(
-            "the connections changed {change}, so the counters are incomplete"
-        )));
+    // A connection that has closed for good costs nothing in the rest of the month.
+    let mut payload_bytes = 0;
+    let mut header_bytes = 0;
+    for (peer, counters) in &after {
+        payload_bytes += counters.payload_bytes - before[peer].payload_bytes;
+        header_bytes += (counters.segments - before[peer].segments) * HEADER_BYTES as u64;
     }
-    let payload_bytes = after.payload_bytes - before.payload_bytes;
-    let header_bytes = (after.segments - before.segments) * HEADER_BYTES as u64;
     let monthly = |bytes: u64| (bytes as f64 * MONTH.div_duration_f64(period)) as u64;
     Ok(Idle { payload_bytes: monthly(payload_bytes), ip_bytes: monthly(payload_bytes + header_bytes) })
 }
