@@ -27,6 +27,8 @@ mod region;
 mod sink;
 mod world;
 
+use std::time::Instant;
+
 pub use plan::Plan;
 use world::World;
 
@@ -39,10 +41,11 @@ pub const PLAN_VARIABLE: &str = "ROOKERY_LIFECYCLE_PLAN";
 /// When the invariant was violated, or a step could not be completed.
 pub fn run(plan: &Plan) {
     let _replay = ReplayHint(plan);
+    let began = Instant::now();
     let mut world = World::start(plan);
     let mut violations = Vec::new();
     for (number, step) in (1..).zip(&plan.steps) {
-        eprintln!("==== step {number}: {step}");
+        eprintln!("==== step {number}, after {:.0?}: {step}", began.elapsed());
         let found = world.take_step(step, number == plan.steps.len());
         violations.extend(found.into_iter().map(|what| format!("step {number} ({step}): {what}")));
     }

@@ -96,7 +96,7 @@ impl Sink {
             }
             Kind::WorkQueue => {
                 remove(at.api, "queue rm jobs --force");
-                command(at.api, "queue add jobs orders/#");
+                command(at.api, "queue add jobs orders/# --prefetch 32");
             }
             Kind::Session => {
                 let mut client = connect(at.mqtt, &Options { clean_start: true, ..persistent("backend") });

@@ -203,6 +203,7 @@ impl World {
         let at = self.endpoints();
         let ledger = self.load.ledger();
         let mut pending: Vec<usize> = (0..self.sinks.len()).filter(|i| is_audited(&self.sinks[*i])).collect();
+        let mut slowest = Vec::new();
         let mut fewest = usize::MAX;
         let mut deadline = Instant::now() + ARRIVAL_TIMEOUT;
         while Instant::now() < deadline {
@@ -216,6 +217,7 @@ impl World {
             if pending.is_empty() {
                 break;
             }
+            slowest = pending.iter().map(|i| self.sinks[*i].kind).collect();
             // A backlog of several steps can take longer than that to drain, even if none of it is owed.
             let left: usize = pending.iter().map(|i| self.sinks[*i].account.count_absent(&ledger)).sum();
             if left < fewest {
@@ -224,9 +226,14 @@ impl World {
             }
             wait::pass(PROBE_INTERVAL);
         }
+        if !slowest.is_empty() {
+            eprintln!("the audit has waited {} ms for {slowest:?}", wall_ms().saturating_sub(cutoff_ms));
+        }
+        let mut wrong_clock = self.wrong_clock.clone();
+        wrong_clock.extend(self.onsets.skew_ms.map(|since_ms| since_ms..=u64::MAX));
         let mut found = Vec::new();
         for sink in self.sinks.iter_mut().filter(|sink| is_audited(sink)) {
-            let violations = sink.account.settle(&ledger, cutoff_ms, &self.wrong_clock);
+            let violations = sink.account.settle(&ledger, cutoff_ms, &wrong_clock);
             found.extend(violations.into_iter().map(|what| format!("{:?}: {what}", sink.kind)));
         }
         found
