@@ -138,6 +138,9 @@ fn refusals_hold_only_their_topics_and_keep_the_order_of_a_key() {
         (count(&site, "dead_letters") == u64::from(ORDERS)).then_some(())
     });
 
+    let held = u64::from(2 * ORDERS - 6);
+    eventually("only held messages take room", ARRIVES, || (count(&site, "waiting") == held).then_some(()));
+
     let mut worker = center.subscribe("$worker/orders/#");
     for number in 0..ORDERS + 5 {
         let job = worker.recv(ARRIVES).expect("a job");

@@ -337,3 +337,19 @@ fn retained_values_set_at_qos_0_during_an_outage_arrive_without_a_link() {
     set(&[("cmd/e", "end", 1)]);
     assert_eq!(next(&mut device), "end");
 }
+
+#[test]
+fn a_bridge_that_renames_a_topic_in_both_directions_sends_no_echo() {
+    let pair = Pair::start();
+    let url = format!("mqtt://{}", pair.center.mqtt(1));
+    let select = |topic: &str| format!("SELECT payload FROM {topic:?}");
+    flow(pair.site.api(1), &["add", "out", &select("near"), "--to", &url, "--with", "topic=far"]);
+    flow(pair.site.api(1), &["add", "in", &select("far"), "--from", &url, "--to", "topic:near"]);
+    eventually("the site subscribes", ARRIVES, || pair.has_subscription("far").then_some(()));
+    let mut device = listen(&pair.site, "device", "near");
+    let mut backend = listen(&pair.center, "backend", "far");
+    backend.publish("far", "down", 1).expect("PUBACK");
+    assert_eq!(next(&mut device), "down");
+    device.publish("near", "up", 1).expect("PUBACK");
+    assert_eq!([next(&mut backend), next(&mut backend)], ["down", "up"]);
+}

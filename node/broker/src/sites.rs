@@ -107,7 +107,7 @@ impl SiteLinks {
         let sealer =
             Sealer::delegate(offer.cluster.as_str().into(), &self.secret, &site.name, site.user.as_deref());
         // The site chose its interval before it knew the broker, and commands should outlast any outage.
-        let is_inbound = offer.role == state::SiteRole::Down && choice != SessionChoice::Diverted;
+        let is_inbound = offer.role == state::SiteRole::Down;
         let expiry_s = if is_inbound && request.expiry_s > 0 {
             conn.limits().session_expiry_max_s
         } else {
@@ -118,6 +118,7 @@ impl SiteLinks {
                 clock_ms: self.node.clock.now_ms(),
                 delegate: sealer.public_key.0.clone(),
                 is_contested,
+                is_diverted: choice == SessionChoice::Diverted,
             },
             decoder: Mutex::new(Decoder::new(sealer)),
             phase: Mutex::new(LinkPhase::Suspended),
@@ -214,6 +215,7 @@ impl SiteLinks {
             incarnation,
             choice: link.choice,
             offer: link.offer.clone(),
+            accepted_ms: link.accept.clock_ms,
             release,
         })));
         let this = self.clone();

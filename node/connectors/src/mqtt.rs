@@ -97,7 +97,9 @@ pub fn connector(
         return Err(BadTarget::option("origin", "needs the user properties of MQTT 5.0: set origin=false"));
     }
     let rate = options.number("rate", 0, 1..=1_000_000)?;
-    let mut batching = Batching::new(500, 1).sticky().take(&mut options)?;
+    // A site's link is idle for a round trip between two batches.
+    let rows = if form.marks_origin { 1_000 } else { 500 };
+    let mut batching = Batching::new(rows, 1).sticky().take(&mut options)?;
     if rate > 0 {
         // A rate-limited batch takes about a second, so that the flow keeps recording its progress.
         batching.rows = batching.rows.min(rate);

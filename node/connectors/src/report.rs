@@ -22,8 +22,9 @@ pub enum Outcome {
     /// Like [`Self::Failed`], but for a request with several rows, any of which may be the cause.
     FailedWithOthers(String),
     /// The target has no room for it yet. Later rows of its topic, and held rows that share a scope, must not overtake it.
-    /// Only for a connector with one lane. `why` is empty if the cause is an earlier held row.
-    Held { why: String, scopes: Box<[Scope]> },
+    /// Only for a connector with one lane. `why` is empty if the cause is an earlier held row. `cause` is a hash of
+    /// what is full, or 0 if that is unknown.
+    Held { why: String, cause: u32, scopes: Box<[Scope]> },
     /// It expired on the way to the target.
     Expired,
 }

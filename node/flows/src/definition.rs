@@ -226,11 +226,13 @@ impl Checked {
     }
 
     /// Whether a row becomes a new message, as opposed to forwarding the one with this `payload`.
-    pub(crate) fn derives(&self, item: &Item, payload: &[u8]) -> bool {
+    pub(crate) fn derives(&self, item: &Item, payload: &[u8], is_mirrored: impl Fn(&str) -> bool) -> bool {
         match &self.destination {
-            Destination::Topic(republish) => !republish.is_foreign || republish.derives(item, payload),
+            Destination::Topic(republish) => {
+                !republish.is_foreign || republish.derives(item, payload, is_mirrored)
+            }
             Destination::Outside(_) => {
-                self.remote_form.as_ref().is_some_and(|form| form.derives(item, payload))
+                self.remote_form.as_ref().is_some_and(|form| form.derives(item, payload, is_mirrored))
             }
         }
     }

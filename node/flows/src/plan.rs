@@ -14,7 +14,7 @@ use sql::{Statement, Value};
 use super::definition::filters;
 use super::inflow::Inlet;
 use super::tenancy::{localize, split_name};
-use super::topology::{Route, Topology};
+use super::topology::{Direction, Route, Topology};
 use super::{
     Arrival, BirthStore, CLIENT_PREFIX, Checked, Definition, Guarantee, Routing, SchemaRegistry, Waiting,
 };
@@ -225,6 +225,24 @@ impl Plan {
     /// Whether a site bridge has received a message with this cluster's marks, on a topic that this cluster sends.
     pub fn is_echo(&self, arrival: &Arrival) -> bool {
         self.is_apparent_echo(arrival) && self.topology.may_send(arrival.message.topic())
+    }
+
+    /// Whether the other direction of a bridge may map `topic`, which this flow makes of `original`, back to that.
+    pub fn is_mirrored(&self, original: &str, topic: &str) -> bool {
+        let Some(route) = &self.route else { return false };
+        let opposite = match route.direction {
+            Direction::Inbound => Direction::Outbound,
+            Direction::Outbound => Direction::Inbound,
+        };
+        let maps_back = |other: &Route| {
+            let is_inverse = if other.prefix.is_none() {
+                other.selects(topic)
+            } else {
+                other.original(original) == Some(topic)
+            };
+            is_inverse.then_some(())
+        };
+        self.topology.find(&self.context.flow, opposite, maps_back).is_some()
     }
 
     /// Why this node cannot use the definition.

@@ -153,12 +153,12 @@ impl Republish {
 
     /// Whether a row becomes a new message, rather than the message with this `payload` under a remapped topic. As for a
     /// seal, a message is identified by its payload and its last topic level. One that keeps its topic is never new, so
-    /// that a two-way bridge may convert payloads.
-    pub(crate) fn derives(&self, item: &Item, payload: &[u8]) -> bool {
+    /// that a two-way bridge may convert payloads. Nor is one whose new topic `is_mirrored` by the other direction.
+    pub(crate) fn derives(&self, item: &Item, payload: &[u8], is_mirrored: impl Fn(&str) -> bool) -> bool {
         self.topic(item).is_ok_and(|topic| {
             let is_renamed =
                 self.topic.is_some() && topic.rsplit('/').next() != item.topic.rsplit('/').next();
-            topic != *item.topic && (is_renamed || self.payload(item).0 != payload)
+            topic != *item.topic && (is_renamed || self.payload(item).0 != payload) && !is_mirrored(&topic)
         })
     }
 

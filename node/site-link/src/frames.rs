@@ -48,12 +48,39 @@ pub struct Offer {
     pub cluster: String,
     /// A random number that outlives reconnects but not the process, and so distinguishes a site from its clone.
     pub instance: u64,
-    /// A digest of the inbound flow's filters.
-    pub filters: u64,
+    /// See [`Offer::digests`].
+    pub filters: Vec<u32>,
     /// The site may take over the session of the cluster that it replaces.
     pub may_adopt: bool,
     /// Another instance has defended this session, so the site asks for its own.
     pub yields: bool,
+    /// The site was [diverted](Accept::is_diverted) before, and its commands are in that session.
+    pub is_diverted: bool,
+    pub progress: Progress,
+}
+
+/// How far a client has come. It goes back only if its memory was rolled back or cloned, with a running virtual machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// A random number for the life of the client.
+    pub history: u64,
+    /// The highest [`Accept::clock_ms`] of its connections.
+    pub accepted_ms: u64,
+    /// The messages of the last connection.
+    pub messages: u64,
+}
+
+impl Progress {
+    pub fn is_behind(self, known: Self) -> bool {
+        self.history == known.history
+            && (self.accepted_ms, self.messages) < (known.accepted_ms, known.messages)
+    }
+
+    /// The progress at the start of the next connection.
+    #[must_use]
+    pub fn reconnected(self, accept_ms: u64) -> Self {
+        Self { accepted_ms: accept_ms.max(self.accepted_ms.saturating_add(1)), messages: 0, ..self }
+    }
 }
 
 /// The center's part of the handshake, in CONNACK.
@@ -64,6 +91,8 @@ pub struct Accept {
     pub delegate: Vec<u8>,
     /// This connection has displaced that of another instance, which may still be alive.
     pub is_contested: bool,
+    /// The connection has a session of its own, because another instance has the requested one.
+    pub is_diverted: bool,
 }
 
 /// The holds that a site no longer needs.
@@ -100,6 +129,8 @@ pub enum Notice {
     Held {
         packet_id: u16,
         scopes: Vec<Scope>,
+        /// A hash of the queue or quota that is full; 0 if only an earlier refusal is the cause.
+        cause: u32,
         reason: String,
     },
     /// Precedes a delivery that is queued or expires.
@@ -190,12 +221,24 @@ impl Frame for Request {}
 impl Frame for Notice {}
 
 impl Offer {
+    const DIGESTS_MAX: usize = 64;
+
+    /// A digest of each inbound filter, or one of them all if there are too many.
+    pub fn digests(filters: &[Box<str>]) -> Vec<u32> {
+        let digests = filters.iter().map(|filter| crate::stable_hash([filter.as_bytes()]) as u32);
+        if filters.len() <= Self::DIGESTS_MAX {
+            digests.collect()
+        } else {
+            vec![digests.fold(0, u32::wrapping_add)]
+        }
+    }
+
     /// Whether the names are fit for topics, seals and the replicated state.
     pub fn is_valid(&self) -> bool {
         let is_name = |text: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
             (1..=64).contains(&text.len()) && text.bytes().all(is_allowed)
         };
-        is_name(&self.site) && is_name(&self.cluster)
+        is_name(&self.site) && is_name(&self.cluster) && self.filters.len() <= Self::DIGESTS_MAX
     }
 }

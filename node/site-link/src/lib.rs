@@ -11,8 +11,8 @@ mod uplink;
 
 pub use clock::RemoteClock;
 pub use frames::{
-    Accept, Annotation, CONTROL_TOPIC, EXPIRED, Frame, Malformed, Notice, Offer, Position, Received, Release,
-    Request, Role, Scope,
+    Accept, Annotation, CONTROL_TOPIC, EXPIRED, Frame, Malformed, Notice, Offer, Position, Progress,
+    Received, Release, Request, Role, Scope,
 };
 pub use report::{BacklogReport, report_topic};
 pub use uplink::{Context, Decoded, Decoder, Encoder, Origin, add_marks};

@@ -176,6 +176,8 @@ pub const SITE_ENDPOINTS: std::ops::RangeInclusive<usize> = 1_024..=65_536;
 pub const SITE_ENDPOINTS_PER_NAME: usize = 256;
 /// The queue of a site's session takes retained messages at QoS 0 up to this size. Beyond it, each topic's last one waits.
 pub const SITE_RETAINED_IN_MEMORY: Size = Size { messages: 4_096, bytes: 4 << 20 };
+/// The separate ranges of a flow's queue that can be finished ahead of its oldest message.
+pub const FLOW_HOLES_MAX: usize = 16_384;
 /// The positions that an inbound flow remembers: 4,096, twice what the center can redeliver.
 pub const DOWNLINK_POSITIONS_BYTES: usize = 256 << 10;
 

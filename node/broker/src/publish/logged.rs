@@ -82,7 +82,8 @@ impl Publisher {
                 order.throttle_if(|| this.node.log.is_saturated());
             }
             if is_sequenced && let Outcome::Refused(refusal) = &applied.outcome {
-                this.announce_hold(&publisher, packet_id, &message, refusal.cause);
+                let scopes = this.node.state().order_scopes(&message);
+                site_holds::announce(&publisher, packet_id, scopes, refusal);
             }
             this.applied(&publisher, &applied, ticket, &message);
             this.drain_held(&publisher);

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, Publication};
+use mqtt::Publication;
 use session::{Conn, LinkPhase};
-use site_link::{Notice, Scope};
-use state::{Command, LinkedPublish, RefusalCause, SiteCommand};
+use site_link::{Notice, Scope, stable_hash};
+use state::{Command, LinkedPublish, Refusal, RefusalCause, SiteCommand};
 
 use super::refusal::describe;
 use super::{Publisher, Request};
@@ -25,36 +25,41 @@ pub(super) fn suspend(conn: &Conn) {
     }
 }
 
+/// Tells a site which scopes a refusal holds. Must precede the acknowledgement.
+pub(super) fn announce(conn: &Arc<Conn>, packet_id: u16, scopes: Vec<Scope>, refusal: &Refusal) {
+    // A whole batch may follow one refusal, whose reason the site has.
+    if refusal.cause == RefusalCause::Held {
+        return conn.notify_site(&Notice::Held { packet_id, scopes, cause: 0, reason: String::new() });
+    }
+    let reason = describe(&refusal.cause).to_string();
+    let owner = refusal.owner.as_ref().map(ToString::to_string).unwrap_or_default();
+    let cause = stable_hash([reason.as_bytes(), owner.as_bytes()]) as u32;
+    conn.notify_site(&Notice::Held { packet_id, scopes, cause, reason });
+}
+
 impl Publisher {
     /// Refuses a publish that `apply` will not see.
-    pub(super) fn refuse_unproposed(&self, request: &Request<'_>, cause: RefusalCause) {
+    pub(super) fn refuse_unproposed(self: &Arc<Self>, request: &Request<'_>, cause: RefusalCause) {
         let Request { conn, publication, ticket, packet_id, link } = *request;
-        if let Some(&LinkedPublish::Up { attempt, .. }) = link {
-            if matches!(cause, RefusalCause::DeadLetters | RefusalCause::NoMemory) {
-                let message =
-                    Publication { publisher: conn.client(), payload: &[], ..*publication }.to_message();
-                let scopes = self.announce_hold(conn, packet_id, &message, cause);
-                let hold = SiteCommand::Hold { client: conn.client().into(), scopes, attempt };
-                self.node.log.submit(Proposal::of_node(Command::Site(hold)), drop);
-            } else {
-                suspend(conn);
-            }
+        let Some(&LinkedPublish::Up { incarnation, attempt, .. }) = link else {
+            return self.refuse_and_audit(conn, ticket, publication.topic, cause);
+        };
+        if !matches!(cause, RefusalCause::DeadLetters | RefusalCause::NoMemory) {
+            suspend(conn);
+            return self.refuse_and_audit(conn, ticket, publication.topic, cause);
         }
-        self.refuse_and_audit(conn, ticket, publication.topic, cause);
-    }
-
-    /// Tells a site which scopes a refusal holds, and returns them. Must precede the acknowledgement.
-    pub(super) fn announce_hold(
-        &self,
-        conn: &Arc<Conn>,
-        packet_id: u16,
-        message: &Message,
-        cause: RefusalCause,
-    ) -> Vec<Scope> {
-        let scopes = self.node.state().order_scopes(message);
-        // A whole batch may follow one refusal, whose reason the site has.
-        let reason = if cause == RefusalCause::Held { String::new() } else { describe(&cause).to_string() };
-        conn.notify_site(&Notice::Held { packet_id, scopes: scopes.clone(), reason });
-        scopes
+        let message = Publication { publisher: conn.client(), payload: &[], ..*publication }.to_message();
+        let scopes = self.node.state().order_scopes(&message);
+        let hold =
+            SiteCommand::Hold { client: conn.client().into(), incarnation, scopes: scopes.clone(), attempt };
+        let this = self.clone();
+        let conn = conn.clone();
+        // The site relies on the hold after a failover too, so it is told only once that is committed.
+        self.node.log.submit(Proposal::of_node(Command::Site(hold)), move |result| {
+            if result.is_ok() {
+                announce(&conn, packet_id, scopes, &cause.into());
+                this.refuse_and_audit(&conn, ticket, message.topic(), cause);
+            }
+        });
     }
 }

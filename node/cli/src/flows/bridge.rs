@@ -155,6 +155,12 @@ fn warn_of_weak_options(options: &BTreeMap<String, String>) {
     if options.get("qos").is_some_and(|qos| qos == "0" || qos == "message") {
         warn(&["messages that are sent at QoS 0 are lost when the link breaks".to_owned()]);
     }
+    if options.get("lanes").is_some_and(|lanes| lanes != "1") {
+        warn(&[
+            "with several lanes, the bridge sends plain MQTT, and the center needs a deduplication window"
+                .to_owned(),
+        ]);
+    }
     if options.get("origin").is_none_or(|origin| origin != "true") {
         warn(&["without origin=true, the center cannot ignore the retries of this bridge".to_owned()]);
     }

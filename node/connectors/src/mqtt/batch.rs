@@ -53,7 +53,7 @@ impl Cause {
 /// What the broker has said about a message. Only a link says more than a reason code.
 pub enum Answer {
     Code(ReasonCode),
-    Held { scopes: Vec<Scope>, reason: String },
+    Held { scopes: Vec<Scope>, cause: u32, reason: String },
     Expired,
     Unavailable(ReasonCode),
 }
@@ -143,7 +143,7 @@ impl Batch {
         };
         let answer = match answer.into() {
             Answer::Code(reason @ ReasonCode::QuotaExceeded) if self.is_site => {
-                Answer::Held { scopes: Vec::new(), reason: reason.to_string() }
+                Answer::Held { scopes: Vec::new(), cause: 0, reason: reason.to_string() }
             }
             Answer::Code(reason) if Cause::of(reason) == Cause::Broker => Answer::Unavailable(reason),
             answer => answer,
@@ -160,10 +160,10 @@ impl Batch {
                     self.report.fail([index], &why);
                 }
             }
-            Answer::Held { scopes, reason } => {
+            Answer::Held { scopes, cause, reason } => {
                 self.held_topics.insert(row.draft.topic.clone());
                 let why = if reason.is_empty() { reason } else { refusal(&reason) + "; that topic waits" };
-                self.report.outcomes[index] = Outcome::Held { why, scopes: scopes.into() };
+                self.report.outcomes[index] = Outcome::Held { why, cause, scopes: scopes.into() };
             }
             Answer::Expired => self.report.outcomes[index] = Outcome::Expired,
             Answer::Unavailable(reason) => {

@@ -23,6 +23,9 @@ pub struct Checkpoint {
     /// `None`: they are unknown, or too many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retained: Option<RetainedDigests>,
+    /// See [`site_link::Offer::is_diverted`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_diverted: bool,
 }
 
 impl Checkpoint {
@@ -33,6 +36,7 @@ impl Checkpoint {
             incarnation: context.cluster.to_string(),
             filters: BTreeSet::new(),
             retained: None,
+            is_diverted: false,
         })
     }
 

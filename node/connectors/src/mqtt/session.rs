@@ -9,6 +9,7 @@ use client::{Error, Kind, Limits, unexpected};
 use site_link::{Accept, Annotation, CONTROL_TOPIC, Frame as _, Notice};
 use util::env::{self, Instant};
 
+use super::batch::Answer;
 use super::broker::{Broker, Identity, Opening};
 use super::discovery::Discovery;
 use super::echo::Echoes;
@@ -157,13 +158,12 @@ impl Session {
     }
 
     fn unlink(&mut self, reason: Option<ReasonCode>) {
-        self.outbox.uplink = None;
         self.annotation = None;
-        if let Some(site) = &mut self.site {
+        if let Some((site, uplink)) = self.site.as_mut().zip(self.outbox.uplink.take()) {
             if site.is_starting() {
                 self.inbox.return_queued();
             }
-            site.disconnected(reason);
+            site.disconnected(reason, &uplink);
         }
     }
 
@@ -396,8 +396,8 @@ impl Session {
             Notice::Subscriptions(filters) => {
                 self.reader.iter_mut().for_each(|reader| reader.reconcile(&filters))
             }
-            Notice::Held { packet_id, scopes, reason } => {
-                _ = uplink.holds.insert(packet_id, (scopes, reason))
+            Notice::Held { packet_id, scopes, cause, reason } => {
+                _ = uplink.holds.insert(packet_id, Answer::Held { scopes, cause, reason })
             }
             Notice::Delivery(annotation) => self.annotation = Some(annotation),
             Notice::Received(received) => uplink.received = received,

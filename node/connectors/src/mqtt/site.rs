@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ::mqtt::ReasonCode;
-use site_link::{Accept, Frame as _, Offer, Release, RemoteClock, Request, Role, stable_hash};
+use site_link::{Accept, Frame as _, Offer, Progress, Release, RemoteClock, Request, Role, stable_hash};
 use util::env::{self, Instant};
 
 use super::broker::Broker;
@@ -73,11 +73,22 @@ impl SiteEnd {
             role,
             cluster: context.cluster.to_string(),
             instance: *PROCESS_NONCE ^ stable_hash([context.node.as_bytes()]),
-            filters: filters.iter().map(|filter| stable_hash([filter.as_bytes()])).fold(0, u64::wrapping_add),
+            filters: Offer::digests(filters),
+            is_diverted: false,
             may_adopt: !filters.is_empty() && !broker.has_fixed_client_id() && context.tenant_generation == 0,
             yields: false,
+            progress: Progress { history: env::random_u64(), ..Progress::default() },
         };
         Some(Self { offer, sealer: context.sealer.clone()?, release: Release::NOTHING, accepted: None })
+    }
+
+    /// See [`Offer::is_diverted`].
+    pub fn is_diverted(&self) -> bool {
+        self.offer.is_diverted
+    }
+
+    pub fn stay_diverted(&mut self) {
+        self.offer.is_diverted = true;
     }
 
     pub fn write_offer(&self, properties: &mut Vec<u8>) {
@@ -86,6 +97,8 @@ impl SiteEnd {
 
     /// `dialed_ms`: when the connection attempt began.
     pub fn connected(&mut self, accept: &Accept, dialed_ms: u64) -> Uplink {
+        self.offer.progress = self.offer.progress.reconnected(accept.clock_ms);
+        self.offer.is_diverted |= accept.is_diverted;
         self.accepted = Some(Accepted {
             phase: if accept.is_contested {
                 Phase::Probation { until: env::now() + PROBATION }
@@ -98,7 +111,8 @@ impl SiteEnd {
         Uplink::new(RemoteClock::sample(dialed_ms, accept.clock_ms, env::boot_ms()))
     }
 
-    pub fn disconnected(&mut self, reason: Option<ReasonCode>) {
+    pub fn disconnected(&mut self, reason: Option<ReasonCode>, uplink: &Uplink) {
+        self.offer.progress.messages = uplink.sequenced;
         self.offer.yields |= self.is_on_probation() && reason == Some(ReasonCode::SessionTakenOver);
         self.accepted = None;
     }

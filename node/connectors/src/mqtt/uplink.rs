@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::mqtt::{Publication, PublishOut, ReasonCode, encode};
 use client::Limits;
-use site_link::{Context, EXPIRED, Encoder, Origin, Position, Received, RemoteClock, Scope};
+use site_link::{Context, EXPIRED, Encoder, Origin, Position, Received, RemoteClock};
 use util::env::{self, Instant};
 
 use super::batch::{Answer, Cause};
@@ -29,8 +29,10 @@ pub struct Uplink {
     pub is_suspended: bool,
     /// Messages that need not be sent again.
     pub received: Received,
-    /// The scopes and reasons of the refusals that the center has announced, by packet ID.
-    pub holds: HashMap<u16, (Vec<Scope>, String)>,
+    /// The refusals that the center has announced, by packet ID.
+    pub holds: HashMap<u16, Answer>,
+    /// The number of sequenced messages that were written.
+    pub sequenced: u64,
     encoder: Encoder,
     aliases: HashMap<Box<str>, u16>,
 }
@@ -43,6 +45,7 @@ impl Uplink {
             is_suspended: false,
             received: Received::default(),
             holds: HashMap::new(),
+            sequenced: 0,
             encoder: Encoder::default(),
             aliases: HashMap::new(),
         }
@@ -85,6 +88,7 @@ impl Uplink {
         if let Some((alias, true)) = topic_alias {
             self.aliases.insert(topic.into(), alias);
         }
+        self.sequenced += u64::from(context.is_sequenced());
         Some(bytes)
     }
 
@@ -95,7 +99,7 @@ impl Uplink {
                 self.accepted_at = env::now();
                 Answer::Code(reason)
             }
-            Some((scopes, reason)) => Answer::Held { scopes, reason },
+            Some(held) => held,
             None if reason == EXPIRED => Answer::Expired,
             None if reason == ReasonCode::NotAuthorized || Cause::of(reason) == Cause::Message => {
                 Answer::Code(reason)

@@ -102,6 +102,11 @@ impl Topics {
             if self.context.site.is_some() {
                 session.serve_site(|| SiteEnd::new(&self.broker, &self.context, &self.filters));
             }
+            if let Some(site) = &mut session.site
+                && self.resumed.as_ref().is_some_and(|resumed| resumed.is_diverted)
+            {
+                site.stay_diverted();
+            }
             session.attach(|echoes| {
                 let mut reader =
                     Reader::new(self.broker.clone(), &self.filters, self.qos, has_subscribed, echoes);
@@ -156,6 +161,7 @@ impl Topics {
             incarnation: incarnation.to_owned(),
             filters: reader.obsolete_filters().clone(),
             retained: self.recovery.as_ref().and_then(RetainedRecovery::checkpoint),
+            is_diverted: session.site.as_ref().is_some_and(SiteEnd::is_diverted),
         })
     }
 
@@ -270,7 +276,7 @@ impl Topics {
             }
             None => format!(
                 "{place}: the broker has lost the session of {id} and any messages in it; check its persistence and \
-                 session expiry, and that no other client uses this id"
+                 session expiry, and that no other client uses this id, and no other site this name"
             ),
         };
         Loss { records: 0, why }

@@ -44,7 +44,7 @@ impl Downlink<'_> {
             };
             if scopes.iter().any(|scope| held.contains(scope)) {
                 held.extend(&scopes);
-                pending.push(ready(Outcome::Held { why: String::new(), scopes }).boxed());
+                pending.push(ready(Outcome::Held { why: String::new(), cause: 0, scopes }).boxed());
                 continue;
             }
             let link_position = item.is_sequenced.then(|| Position::solitary(&item.id));
@@ -59,6 +59,7 @@ impl Downlink<'_> {
                 Err(NotPublished::Never(why)) => Outcome::Rejected(why),
                 Err(NotPublished::Later(why) | NotPublished::TenantFull(why)) => Outcome::Held {
                     why: format!("this cluster refused a message to {}: {why}; that topic waits", item.topic),
+                    cause: 0,
                     scopes: self.cluster.order_scopes(&message),
                 },
             });

@@ -176,6 +176,7 @@ fn has_exhausted_seal(plan: &Plan, checked: &Checked, provenance: &Provenance) -
 /// Gives the rows their properties. Only those that forward the message keep its path.
 fn pass_on<'a>(
     provenance: Provenance,
+    plan: &Plan,
     checked: &Checked,
     arrival: &Arrival,
     items: impl Iterator<Item = &'a mut Item>,
@@ -193,7 +194,12 @@ fn pass_on<'a>(
     let forwarded: Arc<[u8]> = forwarded.into();
     for item in items {
         item.properties = match &derived {
-            Some(derived) if arrival.event.is_some() || checked.derives(item, arrival.message.payload()) => {
+            Some(derived)
+                if arrival.event.is_some()
+                    || checked.derives(item, arrival.message.payload(), |topic| {
+                        plan.is_mirrored(&item.topic, topic)
+                    }) =>
+            {
                 derived.clone()
             }
             _ => forwarded.clone(),
@@ -249,7 +255,7 @@ fn evaluate(
                 Evaluated::Looping
             });
         }
-        pass_on(provenance, checked, arrival, items.iter_mut().flatten());
+        pass_on(provenance, plan, checked, arrival, items.iter_mut().flatten());
     }
     if let Some(router) = ResponseRouter::new(plan) {
         match items.iter_mut().flatten().try_for_each(|item| router.translate(item)) {

@@ -32,6 +32,8 @@ struct Group {
     /// The number of rows in its next retry.
     window: usize,
     failures: u32,
+    /// See [`Outcome::Held`].
+    cause: u32,
     due: Instant,
 }
 
@@ -50,6 +52,8 @@ pub(super) struct Holds {
     /// The number of groups that made progress in the last retry.
     progressed: usize,
     backoff: Backoff,
+    /// When a retry last failed for each cause.
+    failed_at: BTreeMap<u32, Instant>,
     paused_until: Option<Instant>,
     due: Option<Instant>,
     released: Vec<Scope>,
@@ -85,7 +89,7 @@ impl Holds {
     }
 
     /// Takes a refused row, and merges the groups that its topic and its scopes belong to.
-    pub fn hold(&mut self, row: Row, scopes: &[Scope], now: Instant) {
+    pub fn hold(&mut self, row: Row, scopes: &[Scope], cause: u32, now: Instant) {
         let mut members: Vec<_> = scopes.iter().copied().map(Member::Scope).collect();
         members.push(Member::Topic(row.0.topic.clone()));
         let mut ids: BTreeSet<_> =
@@ -102,8 +106,12 @@ impl Holds {
             rows: VecDeque::new(),
             window: 1,
             failures: 0,
+            cause,
             due: now + backoff::pause(0, None),
         });
+        if cause != 0 {
+            group.cause = cause;
+        }
         rows.into_iter().for_each(|row| group.insert(row));
         for member in members {
             if self.index.insert(member.clone(), id) != Some(id) {
@@ -112,13 +120,15 @@ impl Holds {
         }
     }
 
-    /// The rows of the next retry. A group that has just been refused goes ahead of thousands that keep failing.
+    /// The rows of the next retry. Causes take turns, so that the thousand topics of one full queue delay no other.
     pub fn take_due(&mut self, max_rows: usize, now: Instant) -> Vec<Row> {
         if self.due.is_none_or(|due| due > now) {
             return Vec::new();
         }
         let mut due: Vec<_> = self.groups.values_mut().filter(|group| group.due <= now).collect();
-        due.sort_by_key(|group| (group.failures, Reverse(group.due)));
+        due.sort_by_key(|group| {
+            (self.failed_at.get(&group.cause).copied(), group.failures, Reverse(group.due))
+        });
         let mut rows = Vec::new();
         for group in due.into_iter().take(2 * self.progressed + 1) {
             let count = group.window.min(group.rows.len()).min(max_rows - rows.len());
@@ -154,6 +164,11 @@ impl Holds {
                 // Its rows were not tried.
                 continue;
             }
+            if settled == 0 {
+                self.failed_at.insert(group.cause, now);
+            } else {
+                self.failed_at.remove(&group.cause);
+            }
             group.failures = if settled > 0 { 0 } else { group.failures.saturating_add(1) };
             group.window = if refused == 0 { 2 * settled } else { settled }.max(1);
             group.due = if refused == 0 { now } else { now + backoff::pause(group.failures, None) };
@@ -170,6 +185,9 @@ impl Holds {
                     self.released.push(scope);
                 }
             }
+        }
+        if self.is_empty() {
+            self.failed_at.clear();
         }
         let earliest = self.groups.values().map(|group| group.due).min();
         self.due = earliest.map(|due| self.paused_until.map_or(due, |until| due.max(until)));
@@ -196,28 +214,33 @@ mod tests {
         scheduler.push(item, Ticket::new(number, 0, 1), now);
     }
 
-    fn held(scopes: &[Scope]) -> Outcome {
-        Outcome::Held { why: String::new(), scopes: scopes.into() }
+    fn held(cause: u32, scopes: &[Scope]) -> Outcome {
+        Outcome::Held { why: String::new(), cause, scopes: scopes.into() }
     }
 
     #[test]
-    fn a_thousand_refused_topics_cost_less_than_a_row_a_second() {
+    fn a_thousand_refused_topics_cost_less_than_a_row_a_second_and_delay_no_other_queue() {
         let mut scheduler = Scheduler::new(Batching::new(500, 1));
         let mut now = env::now();
         let end = now + Duration::from_secs(100);
         (0..1_000).for_each(|topic| push(&mut scheduler, topic.into(), topic, now));
         let mut sent = 0;
+        let mut retries_of_other = 0;
         while now < end {
             match scheduler.next(0, now) {
                 Next::Wait(until) => now = until.expect("a retry"),
                 Next::Send(batch) => {
                     sent += batch.items.len();
-                    let outcomes = vec![held(&[]); batch.items.len()];
+                    let is_other = |item: &Item| &*item.topic == "500";
+                    retries_of_other += batch.items.iter().filter(|item| is_other(item)).count();
+                    let outcomes =
+                        batch.items.iter().map(|item| held(1 + u32::from(is_other(item)), &[])).collect();
                     scheduler.report(batch, Report { outcomes, ..Report::default() }, now);
                 }
             }
         }
         assert!((1_010..1_100).contains(&sent), "{sent}");
+        assert!(retries_of_other >= 8, "{retries_of_other}");
     }
 
     proptest! {
@@ -249,7 +272,7 @@ mod tests {
                     let scopes = [topic / 2, 100 + topic / 3];
                     if scopes.iter().any(|scope| holds.get(scope) >= Some(&attempt)) || refusals.pop() == Some(true) {
                         holds.extend(scopes.map(|scope| (scope, attempt)));
-                        *outcome = held(&scopes);
+                        *outcome = held(0, &scopes);
                     } else {
                         prop_assert!(scopes.iter().all(|scope| newest.insert(*scope, ticket.message) < Some(ticket.message)));
                     }

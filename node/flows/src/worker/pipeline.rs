@@ -33,6 +33,8 @@ const PREFETCH_ROOM_BYTES: usize = 3 * READ_BYTES;
 /// A read of so many messages indicates a backlog. A batch that takes several reads then waits for the next one.
 const BACKLOG_READ_MIN: usize = 1_500;
 const NEXT_READ_WITHIN: Duration = Duration::from_millis(100);
+const STALLED_BY_HOLDS: &str = "refused messages fill the memory of this flow, so all topics wait: make room in the full \
+    queue, or raise flows.buffer_memory_bytes";
 
 struct State<'a> {
     window: &'a mut Window,
@@ -179,6 +181,9 @@ impl<'a> Pipeline<'a> {
         let mut state = self.state.lock();
         let limit = state.limit();
         let (has_room, is_empty) = (state.window.has_room_for_messages(limit), state.window.is_empty());
+        if !has_room && state.scheduler.is_stalled_by_holds() {
+            self.flow.counters.trouble(STALLED_BY_HOLDS);
+        }
         if state.scheduler.set_hurried(!has_room) {
             self.changed.notify_waiters();
         }

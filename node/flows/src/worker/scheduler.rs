@@ -241,6 +241,11 @@ impl Scheduler {
         !self.holds.is_empty()
     }
 
+    /// Whether all its rows are held.
+    pub fn is_stalled_by_holds(&self) -> bool {
+        self.has_holds() && self.lanes.iter().all(|lane| lane.ready.is_empty() && !lane.is_busy)
+    }
+
     pub fn held_scopes(&self) -> BTreeSet<Scope> {
         self.holds.scopes()
     }
@@ -426,7 +431,7 @@ impl Scheduler {
             match outcome {
                 Outcome::Delivered => settled.push(self.delivered(serial, ticket)),
                 Outcome::Skipped | Outcome::Expired => settled.push((ticket, Ok(()))),
-                Outcome::Held { scopes, .. } => self.holds.hold((item, ticket), &scopes, now),
+                Outcome::Held { scopes, cause, .. } => self.holds.hold((item, ticket), &scopes, cause, now),
                 Outcome::Rejected(why) => settled.push(dead((item, failed(ticket, why)))),
                 Outcome::Failed(why) if unsettled_keys.insert(item.key.clone()) => {
                     // Rows before it in the batch were taken before the failure, and prove nothing.
@@ -483,8 +488,8 @@ impl Scheduler {
                 }
                 retried.settled.push(self.delivered(batch.serial, ticket));
             }
-            Outcome::Held { scopes, .. } => {
-                self.holds.hold((item, ticket), &scopes, now);
+            Outcome::Held { scopes, cause, .. } => {
+                self.holds.hold((item, ticket), &scopes, cause, now);
                 self.lanes[lane].unpark(&key);
             }
             Outcome::Skipped | Outcome::Expired | Outcome::Rejected(_) => {

@@ -272,6 +272,24 @@ impl Queues {
         Box::pin(async move { queues.apply(command).await })
     }
 
+    /// Frees ranges of a queue behind its oldest message, in the background. After a failure, they wait for that message.
+    pub(super) fn finish_ahead(
+        &self,
+        flow: &str,
+        flow_id: u64,
+        feed: state::FeedId,
+        finished: Vec<std::ops::Range<state::Size>>,
+    ) {
+        if finished.is_empty() || !self.0.broker.state().cluster().finishes_out_of_order() {
+            return;
+        }
+        let queues = self.0.broker.flow_queues.clone();
+        let action = FlowAction::Advance { feed, to: state::Size::default() };
+        let command =
+            FlowCommand { finished, ..FlowCommand::new(flow.into(), flow_id, self.0.max_bytes, action) };
+        drop(env::spawn(async move { queues.apply(command).await }));
+    }
+
     /// Applies a command that appends messages.
     pub(super) fn append(
         &self,

@@ -25,6 +25,8 @@ use super::session::{CHECK_INTERVAL, Session};
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A reader that is cut off for longer gives its messages up. An election alone must not make it send them twice.
 const CUT_OFF_MS: u64 = 5_000;
+/// The worker has an entry for each message that has overtaken a held one. It starts over after this many, which frees them.
+const OVERTAKING_MAX: u64 = 25_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
 type Reading = BoxFuture<'static, io::Result<(Vec<Arc<Record>>, IdRanges)>>;
@@ -33,6 +35,8 @@ type Reading = BoxFuture<'static, io::Result<(Vec<Arc<Record>>, IdRanges)>>;
 struct Cursor {
     feed: FeedId,
     next: u64,
+    /// The positions that were finished out of order before this cursor began.
+    skipped: u64,
     appended: Arc<Notify>,
     /// The place behind each message that is not done.
     open: VecDeque<Size>,
@@ -72,12 +76,15 @@ impl QueueReader {
         self.open_in_session.clear();
     }
 
-    /// Whether this node has to give up what it has read: the queue is removed or purged, or has another reader.
+    /// Whether this node has to give up what it has read: the queue is removed or purged, has another reader, or
+    /// has reached [`OVERTAKING_MAX`].
     fn has_lost(&self, cursor: &Cursor) -> bool {
         let broker = self.session.broker();
         let is_removed = broker.state().work_queues().get(&self.queue).is_none_or(|queue| {
             let head = queue.oldest().unwrap_or(queue.enqueued());
-            queue.feed != cursor.feed || cursor.open.front().is_some_and(|behind| behind.messages <= head)
+            queue.feed != cursor.feed
+                || queue.holes.count() > cursor.skipped + OVERTAKING_MAX
+                || cursor.open.front().is_some_and(|behind| behind.messages <= head)
         });
         is_removed
             || !self.session.is_reader()
@@ -145,7 +152,15 @@ impl QueueReader {
         let Some(cursor) = &mut self.cursor else {
             let appended = broker.flow_queues.watch(feed);
             let open = VecDeque::new();
-            self.cursor = Some(Cursor { feed, next: 0, appended, open, reading: None, acknowledger: None });
+            self.cursor = Some(Cursor {
+                feed,
+                next: 0,
+                skipped: holes.count(),
+                appended,
+                open,
+                reading: None,
+                acknowledger: None,
+            });
             // What was appended before the watch began is not in `positions`.
             return Step::Again;
         };
@@ -309,6 +324,14 @@ impl WorkerQueue for QueueReader {
                     consumer.done(&open.drain(..count.min(open.len())).flatten().collect::<Vec<_>>()).await;
             }
         })
+    }
+
+    fn done_early(&mut self, offsets: &[usize]) {
+        let Some(Cursor { feed, open, .. }) = &self.cursor else { return };
+        let runs = offsets.chunk_by(|offset, next| offset + 1 == *next);
+        let ranges =
+            runs.filter_map(|run| Some(*open.get(run.first()?.checked_sub(1)?)?..*open.get(*run.last()?)?));
+        self.session.queues.finish_ahead(&self.session.flow, self.session.flow_id, *feed, ranges.collect());
     }
 
     fn flush(&mut self) -> BoxFuture<'_, ()> {

@@ -27,7 +27,8 @@ pub(crate) struct FlowHandler<'a> {
 
 impl FlowHandler<'_> {
     pub(crate) fn apply(&mut self, command: &FlowCommand) -> Outcome {
-        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops, flow_id, placement } = command;
+        let FlowCommand { flow, max_bytes, action, dedup_window_ms, drops, finished, flow_id, placement } =
+            command;
         if self.cluster.settings.flow(flow).is_none_or(|stored| stored.id != *flow_id) {
             return Outcome::Unchanged(Unchanged::NotFound);
         }
@@ -68,8 +69,12 @@ impl FlowHandler<'_> {
                 Outcome::Ok
             }
             FlowAction::Advance { feed, to } => {
+                if queue.feed == *feed && !finished.is_empty() {
+                    finished.iter().for_each(|range| queue.finish_ahead(range.clone()));
+                    feeds.note_release();
+                }
                 let before = queue.totals.acknowledged;
-                if queue.feed == *feed && queue.advance(*to) {
+                if queue.feed == *feed && queue.advance(*to, self.cluster) {
                     feeds.note_release();
                     if *drops {
                         let count = std::mem::replace(&mut queue.totals.acknowledged, before) - before;

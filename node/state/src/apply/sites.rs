@@ -33,7 +33,10 @@ impl SiteHandler<'_> {
         let sites = &mut self.routing.sites;
         match command {
             SiteCommand::Sync(sync) => self.sync(sync),
-            SiteCommand::Hold { client, scopes, attempt } => {
+            SiteCommand::Hold { client, incarnation, scopes, attempt } => {
+                if sites.endpoint(client).is_none_or(|endpoint| endpoint.incarnation != *incarnation) {
+                    return Outcome::Stale;
+                }
                 let max_bytes = sites.allowance_bytes(self.cluster);
                 sites.update_endpoint(client, |endpoint| endpoint.holds.hold(scopes, *attempt, max_bytes));
                 Outcome::Ok
@@ -102,6 +105,9 @@ impl SiteHandler<'_> {
     pub(crate) fn record(&mut self, message: &Message, link: LinkedPublish, outcome: &Outcome) {
         let client = message.publisher();
         let max_bytes = self.routing.sites.allowance_bytes(self.cluster);
+        if matches!(link, LinkedPublish::Up { .. }) && *outcome != Outcome::Stale {
+            self.routing.sites.update_endpoint(client, |endpoint| endpoint.progress.messages += 1);
+        }
         match (link, outcome) {
             (LinkedPublish::Down { position }, Outcome::Published { duplicate: false, .. }) => {
                 self.record_down(client, position);
@@ -203,9 +209,13 @@ impl SiteHandler<'_> {
         session.and_then(|session| session.owner()).is_some_and(|owner| self.cluster.nodes.is_up(owner))
     }
 
+    /// Leaves half of the queue's limits to acknowledged messages, which must not be evicted for these.
     fn has_room_for_retained(&self, client: &str) -> bool {
-        let session = self.sessions.session(client);
-        session.is_some_and(|session| !session.queue.in_memory().exceeds(SITE_RETAINED_IN_MEMORY))
+        self.sessions.session(client).is_some_and(|session| {
+            let queued = session.queue.total(&self.queues.feeds);
+            !session.queue.in_memory().exceeds(SITE_RETAINED_IN_MEMORY)
+                && !(queued + queued).exceeds(self.cx.limits.queue.size())
+        })
     }
 
     fn queue(&mut self, client: &Arc<str>, message: &Arc<Message>) {

@@ -1,4 +1,5 @@
-//! The positions of a stream or a work queue whose records were removed out of order: unreadable, expired or erased.
+//! The positions of a stream or a work queue whose records were removed out of order: unreadable, expired, erased, or
+//! sent by a bridge ahead of a held message.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -34,6 +35,10 @@ impl From<Holes> for Option<Vec<Gap>> {
     fn from(holes: Holes) -> Self {
         holes.gaps.map(|gaps| gaps.values().cloned().collect())
     }
+}
+
+fn known_bytes(gap: &Gap) -> u64 {
+    gap.end_bytes.zip(gap.start_bytes).map_or(0, |(end, start)| end.saturating_sub(start))
 }
 
 impl Holes {
@@ -124,6 +129,39 @@ impl Holes {
         let (before, parts) = (self.count, self.runs(wanted).map(part).collect::<Vec<_>>());
         parts.into_iter().for_each(|part| self.insert(part));
         self.count - before
+    }
+
+    /// Adds a gap of known size, merged with those that it touches. Returns by how much the known bytes have grown.
+    pub(crate) fn merge(&mut self, mut gap: Gap) -> u64 {
+        let Range { start, end } = gap.positions;
+        let touching =
+            self.gaps_from(start.saturating_sub(1)).take_while(|other| other.positions.start <= end);
+        let mut replaced_bytes = 0;
+        for other in touching.cloned().collect::<Vec<_>>() {
+            Arc::make_mut(self.gaps.get_or_insert_default()).remove(&other.positions.end);
+            self.count -= other.count();
+            replaced_bytes += known_bytes(&other);
+            if other.positions.start < start {
+                gap.positions.start = other.positions.start;
+                gap.start_bytes = other.start_bytes;
+            }
+            if other.positions.end > end {
+                gap.positions.end = other.positions.end;
+                gap.end_bytes = other.end_bytes;
+            }
+        }
+        let added_bytes = known_bytes(&gap).saturating_sub(replaced_bytes);
+        self.insert(gap);
+        added_bytes
+    }
+
+    /// The bytes of the gaps from a place on, as far as they are known.
+    pub(crate) fn known_bytes_from(&self, from: Size) -> u64 {
+        let clipped = |gap: &Gap| Gap {
+            start_bytes: gap.start_bytes.map(|start| start.max(from.bytes)),
+            ..gap.clone()
+        };
+        self.gaps_from(from.messages).map(|gap| known_bytes(&clipped(gap))).sum()
     }
 
     /// Adds sorted, non-empty tombstones.

@@ -342,6 +342,17 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A flow can [finish](crate::FlowCommand::finished) messages out of order.
+    pub fn finishes_out_of_order(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
+    /// A flow's copy of a bridged message has no marks, and is deduplicated by its origin ID all the same.
+    #[inline]
+    pub(crate) fn deduplicates_derived_messages(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A publish can bypass [all streams and work queues](crate::Sink::ALL_DECLARED).
     pub fn can_skip_sinks(&self) -> bool {
         self.feature_level >= V0_4

@@ -490,7 +490,12 @@ pub(super) fn samples_since_0_4() -> Samples {
         ),
         (
             "SiteHold",
-            Command::Site(crate::SiteCommand::Hold { client: "c".into(), scopes: vec![1], attempt: 2 }),
+            Command::Site(crate::SiteCommand::Hold {
+                client: "c".into(),
+                incarnation: 3,
+                scopes: vec![1],
+                attempt: 2,
+            }),
         ),
         (
             "LinkedPublish",

@@ -147,6 +147,7 @@ commands! {
         2 => drops since V0_3,
         3 => flow_id since V0_4,
         4 => placement since V0_4,
+        5 => finished since V0_4,
     });
     [44] since V0_2: Reseed { seed, is_clock_step };
     [45] since V0_2: Discard(discard);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use site_link::Role;
+use site_link::{Progress, Role};
 
 use super::holds::Holds;
 use crate::Incarnation;
@@ -34,9 +34,10 @@ pub struct Endpoint {
     pub choice: SessionChoice,
     /// See [`site_link::Offer`].
     pub(crate) instance: u64,
-    pub(crate) filters: u64,
+    pub(crate) filters: Vec<u32>,
     /// The claim of the connection that has attached last. It fences earlier ones.
     pub(crate) incarnation: Incarnation,
+    pub(crate) progress: Progress,
     pub(crate) holds: Holds,
     pub(crate) outdated: OutdatedTopics,
 }

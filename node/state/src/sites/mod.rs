@@ -41,6 +41,7 @@ pub enum SiteCommand {
     /// The origin has refused a publish without proposing it.
     Hold {
         client: Arc<str>,
+        incarnation: Incarnation,
         scopes: Vec<Scope>,
         attempt: u32,
     },
@@ -56,6 +57,8 @@ pub struct SiteSync {
     pub incarnation: Incarnation,
     pub choice: SessionChoice,
     pub offer: Offer,
+    /// See [`site_link::Accept::clock_ms`].
+    pub accepted_ms: u64,
     pub release: Release,
 }
 
@@ -170,13 +173,18 @@ impl Sites {
         });
         let adopted =
             inbound.clone().find(|other| other.cluster == cluster && other.choice == SessionChoice::Adopted);
+        // The site would discard the commands for any other filter.
+        let is_wanted = |filters: &[u32]| {
+            !filters.is_empty() && filters.iter().all(|filter| offer.filters.contains(filter))
+        };
         let predecessor = match (inbound.next(), inbound.next()) {
-            (Some(only), None) if only.cluster != cluster && only.filters == offer.filters => Some(only),
+            (Some(only), None) if only.cluster != cluster && is_wanted(&only.filters) => Some(only),
             _ => None,
         };
         let is_defended = |holder: &Endpoint| offer.yields && holder.instance != offer.instance;
         let diverted = || (format!("{requested}-twin").into(), SessionChoice::Diverted);
         match (adopted, predecessor) {
+            _ if offer.is_diverted => diverted(),
             (Some(holder), _) if may_adopt && is_defended(holder) => diverted(),
             (Some(holder), _) | (None, Some(holder)) if may_adopt && !is_defended(holder) => {
                 (holder.client.clone(), SessionChoice::Adopted)
@@ -239,7 +247,7 @@ impl Sites {
 
     /// Records a connection. It supersedes the endpoints of its role whose client IDs are no longer claimed.
     pub(crate) fn attach(&mut self, sync: &SiteSync, now_ms: u64, is_claimed: impl Fn(&str) -> bool) {
-        let SiteSync { site: key, client, incarnation, choice, offer, release } = sync;
+        let SiteSync { site: key, client, incarnation, choice, offer, accepted_ms, release } = sync;
         if let Some(other) = self.by_client.get(client).filter(|other| *other != key).cloned()
             && let Some(mut site) = self.remove(&other)
         {
@@ -256,16 +264,23 @@ impl Sites {
             seen_ms: now_ms,
             choice: *choice,
             instance: offer.instance,
-            filters: offer.filters,
+            filters: offer.filters.clone(),
             incarnation: *incarnation,
+            progress: offer.progress.reconnected(*accepted_ms),
             holds: Holds::default(),
             outdated: OutdatedTopics::default(),
         };
         let is_known = site.endpoint(client).is_some_and(|known| known.instance == offer.instance);
         if is_known {
             site.touch(client, now_ms);
-        } else if offer.yields || *choice == SessionChoice::Diverted {
+        } else if offer.yields || (*choice == SessionChoice::Diverted && !offer.is_diverted) {
             site.conflict_ms = Some(now_ms);
+        }
+        match site.endpoint(client) {
+            Some(known) if known.incarnation == *incarnation => endpoint.progress = known.progress,
+            // Such a site still has its sequence, and gives known positions to new messages.
+            Some(known) if offer.progress.is_behind(known.progress) => site.positions = Positions::default(),
+            _ => {}
         }
         if let Some(known) = site.endpoint_mut(client) {
             endpoint.outdated = std::mem::take(&mut known.outdated);

@@ -46,12 +46,21 @@ impl Positions {
         self.range_count = self.range_count + 1 - (end - first);
         self.sequences.push_back((sequence, ranges));
 
-        while self.heap_bytes() > max_bytes
-            && let Some((_, oldest)) = self.sequences.front_mut()
-        {
-            oldest.pop_front();
-            self.range_count -= 1;
-            self.sequences.pop_front_if(|(_, ranges)| ranges.is_empty());
+        while self.heap_bytes() > max_bytes {
+            self.forget_one();
+        }
+    }
+
+    /// Forgets the oldest range of the most fragmented sequence, so that one flow's gaps cost another nothing. If most ranges
+    /// are sequences of their own, the least recently used one goes instead.
+    fn forget_one(&mut self) {
+        let is_fragmented = self.range_count >= 2 * self.sequences.len();
+        let candidates = if is_fragmented { 0..self.sequences.len() } else { 0..1 };
+        let at = candidates.max_by_key(|at| self.sequences[*at].1.len()).unwrap_or(0);
+        self.sequences[at].1.pop_front();
+        self.range_count -= 1;
+        if self.sequences[at].1.is_empty() {
+            self.sequences.remove(at);
         }
     }
 
@@ -67,6 +76,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_gaps_of_one_sequence_evict_no_other() {
+        let mut positions = Positions::default();
+        positions.insert(Position::default(), usize::MAX);
+        (0..100)
+            .for_each(|index| positions.insert(Position { sequence: 1, index: 2 * index }, 8 * RANGE_BYTES));
+        assert!(positions.contains(Position::default()));
+    }
 
     proptest! {
         #[test]

@@ -224,3 +224,28 @@ fn a_placement_lasts_as_long_as_the_epoch_of_its_node() {
     assert!(!placement.is_in_force(rig.state.cluster()));
     assert_eq!(rig.run(1, moved), Outcome::Stale);
 }
+
+proptest::proptest! {
+    #[test]
+    fn a_queue_counts_only_the_messages_that_are_not_finished_in_any_order(
+        steps in proptest::collection::vec((0..4u64, 1..9u64, 1..4u64), 1..8),
+    ) {
+        let mut rig = routed();
+        (0..8).for_each(|_| _ = rig.publish(1, message("t/1", "x", 1)));
+        let feed = queue(&rig.state).feed;
+        let each = queue(&rig.state).size().bytes / 8;
+        let place = |messages| Size { messages, bytes: messages * each };
+        let mut left: Vec<u64> = (0..8).collect();
+        for (to, start, count) in steps {
+            let end = (start + count).min(8);
+            if left.first().is_some_and(|oldest| *oldest < start) {
+                left.retain(|position| !(start..end).contains(position));
+            }
+            left.retain(|position| *position >= to);
+            let advance = FlowCommand::new("f".into(), FIRST_ID, MAX_BYTES, FlowAction::Advance { feed, to: place(to) });
+            rig.run(1, Command::Flow(FlowCommand { finished: vec![place(start)..place(end)], ..advance }));
+            assert_eq!(queue(&rig.state).unfinished(0).collect::<Vec<_>>(), left);
+            assert_eq!(queue(&rig.state).size(), place(left.len() as u64));
+        }
+    }
+}

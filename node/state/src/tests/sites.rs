@@ -1,6 +1,6 @@
 //! Site links: positions, holds, the choice of a session, and retained messages at QoS 0.
 
-use site_link::{Offer, Position, Release as HoldRelease};
+use site_link::{Offer, Position, Progress, Release as HoldRelease};
 
 use super::flow_queues::{route, set_flow};
 use super::store::restored;
@@ -19,9 +19,11 @@ fn offer(cluster: &str, instance: u64) -> Offer {
         role: SiteRole::Down,
         cluster: cluster.into(),
         instance,
-        filters: 0,
+        filters: vec![0],
+        is_diverted: false,
         may_adopt: true,
         yields: false,
+        progress: Progress { history: instance, ..Progress::default() },
     }
 }
 
@@ -31,7 +33,15 @@ fn link(rig: &mut Rig, user: &str, offer: Offer) -> SiteSync {
     let has_session = |client: &str| rig.state.sessions().has_session(client);
     let (client, choice) = rig.state.sites().choose_session(&site, &offer, &offer.cluster, has_session);
     let (incarnation, _) = rig.claim(1, persistent(&client));
-    let connection = SiteSync { site, client, incarnation, choice, offer, release: HoldRelease::NOTHING };
+    let connection = SiteSync {
+        site,
+        client,
+        incarnation,
+        choice,
+        offer,
+        accepted_ms: incarnation,
+        release: HoldRelease::NOTHING,
+    };
     sync(rig, connection.clone());
     connection
 }
@@ -81,6 +91,20 @@ fn a_position_is_published_once_per_user_across_connections_and_snapshots() {
 }
 
 #[test]
+fn a_site_whose_memory_was_rolled_back_can_use_its_positions_again() {
+    for (remembered_messages, is_published) in [(1, false), (0, true)] {
+        let mut rig = Rig::new(1);
+        let first = link(&mut rig, "ann", offer("a", 1));
+        send(&mut rig, &first, "t", 0, 0);
+        sync(&mut rig, first.clone());
+        let progress =
+            Progress { messages: remembered_messages, ..first.offer.progress.reconnected(first.accepted_ms) };
+        let second = link(&mut rig, "ann", Offer { progress, ..first.offer });
+        assert_eq!(is_new(&send(&mut rig, &second, "t", 0, 0)), is_published);
+    }
+}
+
+#[test]
 fn a_refusal_holds_its_key_until_a_later_attempt_or_a_release() {
     let mut rig = Rig::new(1);
     let declare = |max_messages| {
@@ -110,12 +134,14 @@ fn a_refusal_holds_its_key_until_a_later_attempt_or_a_release() {
 fn only_a_replacement_adopts_a_session_and_a_conflict_needs_two_live_sites() {
     for (offers, clients, is_conflict) in [
         (vec![offer("a", 2)], "a", false),
+        (vec![Offer { is_diverted: true, ..offer("a", 2) }], "a-twin", false),
+        (vec![Offer { filters: vec![1, 0], ..offer("b", 2) }], "a", false),
         (vec![Offer { yields: true, ..offer("a", 1) }], "a", false),
         (vec![Offer { yields: true, ..offer("a", 2) }], "a-twin", true),
         (vec![offer("b", 2), offer("b", 3), offer("c", 4)], "a a a", false),
         (vec![offer("b", 2), offer("a", 1), offer("b", 3)], "a a-twin a", true),
         (vec![Offer { yields: true, ..offer("b", 2) }, offer("b", 3), offer("c", 4)], "b b c", true),
-        (vec![Offer { filters: 1, ..offer("b", 2) }, offer("b", 2)], "b b", false),
+        (vec![Offer { filters: vec![1], ..offer("b", 2) }, offer("b", 2)], "b b", false),
         (vec![Offer { may_adopt: false, ..offer("b", 2) }, offer("a", 1)], "b a", true),
     ] {
         let mut rig = Rig::new(1);

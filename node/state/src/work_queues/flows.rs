@@ -84,6 +84,9 @@ pub struct FlowCommand {
     /// For `Advance`: the messages were not sent, and count as dropped.
     #[serde(skip)]
     pub drops: bool,
+    /// For `Advance`: later ranges that are done too.
+    #[serde(skip)]
+    pub finished: Vec<std::ops::Range<Size>>,
     /// For `Move`: the new reader.
     #[serde(skip)]
     pub placement: Option<FlowPlacement>,
@@ -94,7 +97,16 @@ pub struct FlowCommand {
 
 impl FlowCommand {
     pub fn new(flow: Arc<str>, flow_id: u64, max_bytes: u64, action: FlowAction) -> Self {
-        Self { flow, max_bytes, action, dedup_window_ms: None, drops: false, placement: None, flow_id }
+        Self {
+            flow,
+            max_bytes,
+            action,
+            dedup_window_ms: None,
+            drops: false,
+            finished: Vec::new(),
+            placement: None,
+            flow_id,
+        }
     }
 }
 

@@ -250,16 +250,36 @@ impl WorkQueue {
 
     /// Finishes the jobs before a place, for a reader that takes them in order and without leases. False if the place
     /// is not ahead.
-    pub(crate) fn advance(&mut self, to: Size) -> bool {
+    pub(crate) fn advance(&mut self, to: Size, cluster: &Cluster) -> bool {
         let is_ahead = to.messages > self.next && !to.exceeds(self.tail);
         if is_ahead {
             let before = self.size();
+            let hole_bytes =
+                if cluster.finishes_out_of_order() { self.holes.known_bytes_from(to) } else { 0 };
             self.move_next(to.messages);
             self.bytes = self.tail.bytes;
-            self.release(to.bytes);
+            self.release(to.bytes + hole_bytes);
             self.totals.acknowledged += (before - self.size()).messages;
         }
         is_ahead
+    }
+
+    /// As [`Self::advance`], for jobs behind an unfinished one. Beyond the limit on holes, they wait for it.
+    pub(crate) fn finish_ahead(&mut self, Range { start, end }: Range<Size>) {
+        let positions = start.messages..end.messages;
+        let is_valid = positions.start > self.next && !positions.is_empty() && !end.exceeds(self.tail);
+        if is_valid && self.holes.has_room_for(&positions, crate::limits::FLOW_HOLES_MAX) {
+            let before = self.size();
+            let gap = Gap {
+                feed: self.feed,
+                positions,
+                start_bytes: Some(start.bytes),
+                end_bytes: Some(end.bytes),
+            };
+            let bytes = self.holes.merge(gap);
+            self.release(bytes);
+            self.totals.acknowledged += (before - self.size()).messages;
+        }
     }
 
     fn move_next(&mut self, to: JobId) {

@@ -3,6 +3,7 @@
 use aws_lc_rs::digest::{Context, SHA256};
 use mqtt::bridge::{HOPS, ORIGIN_ID, user_property};
 use mqtt::{Publication, tenant};
+use site_link::seal::SEAL;
 
 use crate::{CONSUMER_PREFIX, Cluster};
 
@@ -51,6 +52,8 @@ pub(super) struct Scope<'a> {
     /// Keeps its IDs apart from those of an earlier tenant of that name, in a sink that has outlived that one.
     retired_ms: u64,
     knows_bridges: bool,
+    /// A flow has made the message from a bridged one, whose retries it repeats.
+    is_derived: bool,
 }
 
 impl<'a> Scope<'a> {
@@ -68,15 +71,18 @@ impl<'a> Scope<'a> {
             None => of_client,
         };
         let retired_ms = tenant.map_or(0, |tenant| cluster.settings.tenant_retired_ms(tenant));
-        Self { user, of_client, tenant, retired_ms, knows_bridges: cluster.has_bridges() }
+        let is_derived = publisher.starts_with(CONSUMER_PREFIX)
+            && cluster.deduplicates_derived_messages()
+            && user_property(properties, SEAL).is_some();
+        Self { user, of_client, tenant, retired_ms, is_derived, knows_bridges: cluster.has_bridges() }
     }
 }
 
 impl ScopedId {
     /// The client ID is not part of the scope, because a retry may come from a new one.
     pub(super) fn of(message: &Publication<'_>, scope: Scope<'_>) -> Option<Self> {
-        let Scope { user, of_client, tenant, retired_ms, knows_bridges } = scope;
-        let is_bridged = knows_bridges && user_property(message.properties, HOPS).is_some();
+        let Scope { user, of_client, tenant, retired_ms, knows_bridges, is_derived } = scope;
+        let is_bridged = is_derived || (knows_bridges && user_property(message.properties, HOPS).is_some());
         let origin_id = is_bridged.then(|| user_property(message.properties, ORIGIN_ID)).flatten();
         let id = origin_id.or_else(|| message_id(message.properties))?.as_bytes();
         let Publication { topic, payload, publisher, .. } = *message;
