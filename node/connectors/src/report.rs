@@ -25,7 +25,7 @@ pub enum Outcome {
     /// Only for a connector with one lane. `why` is empty if the cause is an earlier held row. `cause` is a hash of
     /// what is full, or 0 if that is unknown.
     Held { why: String, cause: u32, scopes: Box<[Scope]> },
-    /// It expired on the way to the target.
+    /// The row expired on the way to the target.
     Expired,
 }
 

@@ -14,7 +14,7 @@ use super::batch::{Answer, Cause};
 pub struct LinkForm {
     pub origin: Origin,
     pub position: Position,
-    /// Its properties without the marks that the center restores.
+    /// The properties without the marks that the center restores.
     pub properties: Option<Vec<u8>>,
     /// The binary form of a report.
     pub payload: Option<Vec<u8>>,

@@ -84,7 +84,7 @@ pub struct FlowCommand {
     /// For `Advance`: the messages were not sent, and count as dropped.
     #[serde(skip)]
     pub drops: bool,
-    /// For `Advance`: later ranges that are done too.
+    /// The later ranges that an `Advance` finishes too.
     #[serde(skip)]
     pub finished: Vec<std::ops::Range<Size>>,
     /// For `Move`: the new reader.

@@ -7,7 +7,7 @@ mod uplink;
 use std::io;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
-use site_link::{CONTROL_TOPIC, Frame as _, Notice, Offer, Release, Request, Role};
+use site_link::{CONTROL_TOPIC, Frame as _, Notice, Offer, Progress, Release, Request, Role};
 
 use super::Stage;
 use crate::client::Client;
@@ -31,9 +31,12 @@ async fn connect(name: &'static str, role: Role, stage: &mut Stage) -> Client {
         role,
         cluster: "oslo-cluster".into(),
         instance: 1,
-        filters: 0,
+        filters: Vec::new(),
         may_adopt: false,
         yields: false,
+        is_diverted: false,
+        // This site is never rolled back, so it is never behind.
+        progress: Progress { history: 0, accepted_ms: u64::MAX, messages: u64::MAX },
     };
     let mut handshake = Vec::new();
     offer.write_handshake(&mut handshake);
