@@ -217,6 +217,7 @@ fn a_full_buffer_follows_its_policy_and_the_center_is_told() {
     }
     let waiting = count(&site, "waiting");
     assert!(waiting >= 13, "{waiting}");
+    assert_eq!(get(site.api(1), "queues/flow:s-up")["max_bytes"], 1 << 20);
     let mut monitor = subscriber(center.mqtt(1), &Options::v5("monitor"), "bridges/s", 1);
     eventually("the center is told", ARRIVES, || {
         let report: Value =

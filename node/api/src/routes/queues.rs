@@ -34,6 +34,7 @@ pub async fn list(State(node): State<Arc<Node>>, view: View) -> Reply<QueueList>
     let member = member_of(&node)?;
     let mut queues = env::blocking(move || all(&member)).await;
     queues.retain(|queue| view.has_name(&queue.name));
+    let queues = queues.into_iter().map(|queue| with_buffer_limit(&node, queue)).collect();
     Ok(view.json(QueueList { queues }))
 }
 
@@ -50,7 +51,15 @@ pub(super) fn all(member: &Member) -> Vec<QueueInfo> {
 
 pub async fn show(State(node): State<Arc<Node>>, view: View, Name(name): Name) -> Reply<QueueInfo> {
     let member = member_of(&node)?;
-    Ok(view.json(info(&member, &name, &*find(&member, &name)?)))
+    Ok(view.json(with_buffer_limit(&node, info(&member, &name, &*find(&member, &name)?))))
+}
+
+/// The queue of a `drop-oldest` flow has no limit in the state, and is trimmed to fit the configured one.
+fn with_buffer_limit(node: &Node, mut queue: QueueInfo) -> QueueInfo {
+    if flow_of_queue(&queue.name).is_some() {
+        queue.max_bytes.get_or_insert(node.config().flows.buffer_bytes);
+    }
+    queue
 }
 
 pub(super) fn find(member: &Member, name: &str) -> Result<Arc<WorkQueue>, ApiError> {
