@@ -223,6 +223,24 @@ fn a_publish_that_commits_during_a_planned_stop_reaches_a_node_flow() {
     assert_eq!(numbers(&drain(cluster.api(leader), "f", &hook)), [0]);
 }
 
+#[test]
+fn the_first_publish_after_a_restart_reaches_a_node_flow() {
+    let secrets = Secrets::new();
+    let mut cluster = Cluster::start_with(1, &secrets.config());
+    // These take longer to load than a client takes to connect.
+    let columns: Vec<_> = (0..200).map(|column| format!("payload.a + {column} AS c{column}")).collect();
+    let padding = serde_json::json!({ "sql": format!(r#"SELECT {} FROM "other""#, columns.join(", ")), "to": "topic:out" });
+    for number in 0..40 {
+        crate::streams::put(cluster.api(1), &format!("flows/a{number}"), &padding);
+    }
+    let _hook = flow_to_dead_hook(cluster.api(1), "f", r#"SELECT payload.n AS n FROM "t""#, "node");
+    cluster.kill9(1);
+    cluster.restart(1);
+    let mut client = connect(cluster.mqtt(1), &Options::v5("meter"));
+    assert_eq!(client.publish("t", r#"{"n": 0}"#, 1).expect("PUBACK"), 0);
+    wait_for_backlog(cluster.api(1), "f", 1);
+}
+
 /// Three nodes with an archive, a standby, and a `node` flow to a dead service, for which n2 and n3 buffer 100 messages each.
 fn buffering_regions(secrets: &Secrets, archive: &Path) -> (Cluster, Cluster, Hook) {
     let config = format!("{}[archive]\nurl = 'file://{}'\n", secrets.config(), archive.display());

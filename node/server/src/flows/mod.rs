@@ -92,6 +92,16 @@ impl FlowRunner {
         Ok(())
     }
 
+    /// Completes once the stored flows take messages. A slow disk delays that, but must not keep the node from serving.
+    pub(super) async fn loaded(&self, broker: &Broker) {
+        let revision = broker.state().settings().flows_revision();
+        if !self.wait_for_revision(revision).await {
+            tracing::warn!(
+                "flows are slow to load: those with the guarantee `node` miss messages until they have"
+            );
+        }
+    }
+
     pub(super) async fn stop(&self) {
         if let Some((flows, _)) = self.running.get() {
             flows.stop().await;

@@ -184,7 +184,13 @@ impl Node {
             }
             // Flows come first: they must see the first message of the first client.
             let opened = match node.flows.start(&node, &serving) {
-                Ok(()) => node.open(&serving, &caches, mqtt).await,
+                Ok(()) => {
+                    tokio::select! {
+                        () = node.flows.loaded(&serving.broker) => {}
+                        _ = stopping.wait_for(|stop| *stop) => return,
+                    }
+                    node.open(&serving, &caches, mqtt).await
+                }
                 Err(error) => Err(error),
             };
             if let Err(error) = opened {
