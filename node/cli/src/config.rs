@@ -102,7 +102,7 @@ fn show(sources: &Sources, with_origin: bool, format: Format) -> Result<(), Fail
     warn_of_unread_files(sources);
     let effective = sources.read().map_err(wrong)?;
     match format {
-        Format::Table => out::print(&as_file(&effective, with_origin))?,
+        Format::Table => out::file(format, "a configuration file", &as_file(&effective, with_origin))?,
         Format::Json => out::show(format, &ConfigKey::all(&effective), |_| String::new())?,
     }
     check(&effective)

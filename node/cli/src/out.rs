@@ -1,11 +1,16 @@
 //! What goes to stdout: tables for people, one JSON document for programs.
 
+mod escape;
+mod table;
+
 use std::io::{self, Write};
 use std::ops::ControlFlow;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
+pub use self::escape::{escaped, printable};
+pub use self::table::{listing, table};
 use super::args::Format;
 use super::exit::{Exit, Failure};
 
@@ -15,7 +20,7 @@ pub fn show<T: Serialize>(
     value: &T,
     table: impl FnOnce(&T) -> String,
 ) -> Result<(), Failure> {
-    print(&rendered(format, value, table)?)
+    write(rendered(format, value, table)?.as_bytes()).map(drop)
 }
 
 /// What [`show`] prints.
@@ -25,7 +30,7 @@ pub fn rendered<T: Serialize>(
     table: impl FnOnce(&T) -> String,
 ) -> Result<String, Failure> {
     match format {
-        Format::Table => Ok(table(value)),
+        Format::Table => Ok(escape::lines(&table(value))),
         Format::Json => {
             let text = serde_json::to_string(value).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
             Ok(text + "\n")
@@ -44,19 +49,19 @@ pub fn done<T: Serialize>(format: Format, value: &T) -> Result<(), Failure> {
 /// JSON was asked for.
 pub fn file(format: Format, kind: &str, text: &str) -> Result<(), Failure> {
     match format {
-        Format::Table => print(text),
+        Format::Table => write(text.as_bytes()).map(drop),
         Format::Json => {
             Err(Failure::new(Exit::Usage, format!("this command prints {kind}, not JSON: omit -o json")))
         }
     }
 }
 
-/// Writes `text` as it is. A reader that closes the pipe early (`| head`) is not an error.
+/// Prints text for people. A reader that closes the pipe early (`| head`) is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {
-    write(text.as_bytes()).map(drop)
+    write(escape::lines(text).as_bytes()).map(drop)
 }
 
-/// As [`print`], for bytes. `Break`: the reader has closed the pipe.
+/// Writes data without escaping it. `Break`: the reader has closed the pipe.
 pub fn write(bytes: &[u8]) -> Result<ControlFlow<()>, Failure> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -69,7 +74,7 @@ pub fn write(bytes: &[u8]) -> Result<ControlFlow<()>, Failure> {
 /// Prints a line to stderr.
 pub fn say(text: &str) {
     // If stderr is closed, nobody reads this.
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(io::stderr().lock(), "{}", escape::lines(text));
 }
 
 /// Warns that the speed of `what` is not representative, if this is a debug build.
@@ -103,7 +108,7 @@ pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let mut stderr = io::stderr().lock();
-    write!(stderr, "{question} [y/N] ")?;
+    write!(stderr, "{} [y/N] ", escape::lines(question))?;
     stderr.flush()?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
@@ -114,83 +119,7 @@ pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     }
 }
 
-/// Columns as wide as their widest cell, two spaces apart.
-pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    columns(head, rows, usize::MAX)
-}
-
-/// As [`table`], with the most important columns first: on a narrow terminal the last ones are left out.
-pub fn listing<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    // Some terminals report a width of 0.
-    let width = rustix::termios::tcgetwinsize(io::stdout()).map_or(0, |size| usize::from(size.ws_col));
-    columns(head, rows, if width == 0 { usize::MAX } else { width })
-}
-
-fn columns<const N: usize>(
-    head: [&str; N],
-    rows: impl IntoIterator<Item = [String; N]>,
-    room: usize,
-) -> String {
-    let mut lines = vec![head.map(str::to_owned)];
-    lines.extend(rows.into_iter().map(|row| row.map(|cell| printable(&cell))));
-    let widths: Vec<usize> =
-        (0..N).map(|i| lines.iter().map(|line| line[i].chars().count()).max().unwrap_or(0)).collect();
-    let ends = widths.iter().scan(0, |end, width| {
-        *end += width + 2;
-        Some(*end)
-    });
-    let shown = ends.take_while(|end| *end <= room.saturating_add(2)).count().max(1);
-    let mut out = String::new();
-    for line in lines {
-        let mut text = String::new();
-        for (cell, width) in line.iter().zip(&widths).take(shown) {
-            text.push_str(cell);
-            text.extend(std::iter::repeat_n(' ', width + 2 - cell.chars().count()));
-        }
-        out.push_str(text.trim_end());
-        out.push('\n');
-    }
-    out
-}
-
 /// One labelled value per line.
 pub fn fields<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     rows.into_iter().map(|(name, value)| format!("{name:<14} {}\n", printable(&value))).collect()
-}
-
-/// A cell. An empty one becomes `-`: scripts that split lines at blanks would find another column there.
-pub fn printable(text: &str) -> String {
-    if text.is_empty() { "-".to_owned() } else { escaped(text) }
-}
-
-/// Escapes control characters: names and payloads come from clients, and must not move the cursor or end a line.
-pub fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() { out.extend(c.escape_default()) } else { out.push(c) }
-    }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn columns_line_up_and_cells_stay_on_their_line() {
-        let rows = [
-            ["a\u{1b}[2J".to_owned(), "ü".to_owned(), "z".to_owned()],
-            ["long".to_owned(), String::new(), "x".to_owned()],
-        ];
-        let text = table(["NAME", "B", "C"], rows);
-        assert_eq!(text, "NAME        B  C\na\\u{1b}[2J  ü  z\nlong        -  x\n");
-    }
-
-    #[test]
-    fn the_last_columns_are_left_out_first() {
-        let shown = |room| columns(["A", "BB", "C"], [["aa", "b", "c"].map(str::to_owned)], room);
-        assert_eq!(shown(9), "A   BB  C\naa  b   c\n");
-        assert_eq!(shown(8), "A   BB\naa  b\n");
-        assert_eq!(shown(1), "A\naa\n");
-    }
 }

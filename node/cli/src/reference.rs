@@ -36,6 +36,9 @@ Data goes to stdout; progress, prompts and errors go to stderr. Table output may
 `-o json`, a command prints one JSON document on a single line; streaming commands print JSON Lines. Each command below
 links to the JSON Schema (2020-12) of its output. Later releases may add fields, so ignore unknown ones.
 
+Text output escapes control, bidirectional and invisible characters, as in `\\u{202e}`; JSON has the exact values. If a value
+would widen a table too much, it is abridged with `…` on a terminal. In a pipe it is complete, and overflows its column.
+
 On a terminal, a command that discards messages or removes a node says what would be lost and prompts for confirmation.
 `--yes` skips the prompt. If stdin is not a terminal, there is no prompt.
 

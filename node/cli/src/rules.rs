@@ -78,7 +78,10 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
             if dry_run {
                 let rules = read.found.iter().map(ToString::to_string).collect();
                 let imported = Imported { revision: None, rules };
-                return out::show(format, &imported, |imported| imported.rules.join("\n") + "\n");
+                return match format {
+                    Format::Table => out::file(format, "an ACL", &(imported.rules.join("\n") + "\n")),
+                    Format::Json => out::done(format, &imported),
+                };
             }
             replace(&Api::new(api.api), &read.found, &file, allow_empty, format).await
         }

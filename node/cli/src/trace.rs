@@ -64,7 +64,7 @@ async fn show(api: &Api, name: &str, follow: bool, format: Format) -> Result<(),
         }
         let mut text = String::new();
         for line in &page.lines {
-            text.push_str(&out::rendered(format, line, |line| format!("{line}\n"))?);
+            text.push_str(&out::rendered(format, line, |line| out::printable(&line.to_string()) + "\n")?);
         }
         if out::write(text.as_bytes())?.is_break() {
             return Ok(());
