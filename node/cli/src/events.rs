@@ -1,6 +1,6 @@
 //! `rookery events` and `rookery alarms`
 
-use api::events::{Event, EventKind, EventList};
+use api::events::{Event, EventKind, EventList, sentence};
 use util::env;
 
 use crate::args::{ApiArgs, EventFilterArgs, Format, NodeArgs};
@@ -48,19 +48,36 @@ async fn search(
 
 fn event_table(list: &EventList) -> String {
     let rows = list.events.iter().map(|event| {
-        let Event { kind, action, subject, user, address, topics, text, error, count, last_ms, .. } =
-            event.clone();
-        let mut details = if topics.is_empty() { text } else { format!("{}: {text}", topics.join(", ")) };
-        if !error.is_empty() {
-            details += &format!(" failed: {error}");
-        }
-        if kind == EventKind::Alarm && !event.active {
-            details += " (cleared)";
-        }
+        let Event { kind, action, subject, user, address, count, last_ms, .. } = event.clone();
+        let details = sentence(event, quantity).unwrap_or_else(|| details(event));
         let age = units::age(Some(env::wall_ms().saturating_sub(last_ms)));
         [age, count.to_string(), format!("{kind:?}").to_lowercase(), action, subject, user, address, details]
     });
     out::table(["AGE", "COUNT", "KIND", "ACTION", "SUBJECT", "USER", "ADDRESS", "DETAILS"], rows)
+}
+
+fn details(Event { kind, topics, text, error, active, .. }: &Event) -> String {
+    let mut details = if topics.is_empty() { text.clone() } else { format!("{}: {text}", topics.join(", ")) };
+    if !error.is_empty() {
+        details += &format!(" failed: {error}");
+    }
+    if *kind == EventKind::Alarm && !active {
+        details += " (cleared)";
+    }
+    details
+}
+
+/// Formats an argument of an administrative action in the unit that its name ends in.
+fn quantity(name: &str, value: u64) -> String {
+    match name {
+        "until_ms" => shown_time(value),
+        _ if name.ends_with("bytes") => units::size(value),
+        _ if name.ends_with("_ms") => units::duration(value),
+        _ if name.ends_with("_s") && !name.ends_with("_per_s") => {
+            units::duration(value.saturating_mul(1_000))
+        }
+        _ => value.to_string(),
+    }
 }
 
 fn alarm_table(list: &EventList) -> String {

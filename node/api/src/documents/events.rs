@@ -1,8 +1,12 @@
 //! The event log.
 
+mod sentence;
+
 pub use broker::events::{Event, EventKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use self::sentence::{NumberFormat, sentence};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EventList {

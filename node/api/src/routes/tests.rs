@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::events::{Event, EventKind, sentence};
 use crate::testing::{Here, LOCAL, SOCKET, call};
 
 #[test]
@@ -248,6 +249,16 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
     ]
 }
 
+/// Routes that change nothing, although their method is not GET.
+const READ_ONLY: [&str; 2] = ["checkRules", "testFlow"];
+
+/// Excludes refused requests, whose text is already prose.
+fn admin_events(here: &Here) -> Vec<Arc<Event>> {
+    let log = here.node.events();
+    let events = log.operations().into_iter().chain(log.rejections());
+    events.filter(|event| event.kind == EventKind::Admin && event.action != "api_refused").collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_answers_as_the_document_says() {
     let here = Here::serving().await;
@@ -258,11 +269,22 @@ async fn every_route_answers_as_the_document_says() {
     for (id, path, body, status, part) in calls() {
         assert!(missing.remove(id), "{id}");
         let route = ROUTES.iter().flat_map(|(_, routes)| routes).find(|route| route.id == id);
-        let call = call(route.expect("known").method.as_str(), path).from(SOCKET);
+        let method = &route.expect("known").method;
+        let call = call(method.as_str(), path).from(SOCKET);
         let call = if body.is_null() { call } else { call.json(&body) };
+        let recorded = admin_events(&here).len();
         let (got, text) = call.text(&here).await;
         if got != status || !text.contains(part) {
             wrong.push(format!("{id}: {got} {text}"));
+        }
+        let is_change = *method != Method::GET && got < 300 && !READ_ONLY.contains(&id);
+        if is_change && admin_events(&here).len() == recorded {
+            wrong.push(format!("{id} records no administrative event"));
+        }
+    }
+    for event in admin_events(&here) {
+        if sentence(&event, |_, number| number.to_string()).is_none() {
+            wrong.push(format!("sentences.json has no template for {} {}", event.action, event.text));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
