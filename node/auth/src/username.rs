@@ -11,7 +11,7 @@ use crate::{CredentialRevision, Failure, NotPrepared, Principal, User, prepare};
 /// chosen cannot be shown to be unique.
 pub const NAMESAKES_MAX: usize = 256;
 /// Most users that a wrong password is checked against with a slow hash.
-pub(crate) const CHECKED_USERS_MAX: usize = 16;
+pub const CHECKED_USERS_MAX: usize = 16;
 
 pub(crate) const AMBIGUOUS: Failure = Failure::new(
     ReasonCode::NotAuthorized,
@@ -46,6 +46,44 @@ pub(crate) fn checkable(name: &str, mut candidates: Vec<(Arc<str>, User)>) -> Ve
     candidates
 }
 
+/// The users whose password admits a login as `name`, of the [candidates](crate::Directory::candidates) for it.
+pub fn reachable_users(name: &str, candidates: Vec<(Arc<str>, User)>) -> Vec<Arc<str>> {
+    let mut budget = SlowHashBudget::default();
+    let mut users = Vec::new();
+    for (stored, user) in checkable(name, candidates) {
+        if user.password.is_some_and(|hash| hash.is_generated() || budget.admits(stored.clone())) {
+            users.push(stored);
+        }
+    }
+    users.dedup();
+    users
+}
+
+/// Admits the first [`CHECKED_USERS_MAX`] users. It counts users and not hashes, so that one tenant's password rotation
+/// does not lock out another tenant.
+pub(crate) struct SlowHashBudget<U> {
+    users: Vec<U>,
+}
+
+impl<U> Default for SlowHashBudget<U> {
+    fn default() -> Self {
+        Self { users: Vec::new() }
+    }
+}
+
+impl<U: PartialEq> SlowHashBudget<U> {
+    pub fn admits(&mut self, user: U) -> bool {
+        if self.users.contains(&user) {
+            return true;
+        }
+        let has_room = self.users.len() < CHECKED_USERS_MAX;
+        if has_room {
+            self.users.push(user);
+        }
+        has_room
+    }
+}
+
 pub(crate) fn local_name(stored: &str) -> &str {
     tenant::split_name(stored).map_or(stored, |(_, local)| local)
 }
@@ -69,6 +107,17 @@ impl Principal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_rotation_displaces_no_other_tenant() {
+        let user =
+            User { password: Some(crate::PasswordHash::derive(b"x", &[1; crate::SALT_BYTES])), scram: None };
+        let names: Vec<Arc<str>> =
+            (0..=CHECKED_USERS_MAX).map(|n| format!("$tenant/t{n}/ann").into()).collect();
+        let rotating =
+            names.iter().flat_map(|name| [(name.clone(), user.clone()), (name.clone(), user.clone())]);
+        assert_eq!(reachable_users("ann", rotating.collect()), names[..CHECKED_USERS_MAX]);
+    }
 
     #[test]
     fn a_global_name_is_normalized_like_its_local_part() {

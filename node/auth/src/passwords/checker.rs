@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::hasher::Hasher;
 use super::{PasswordCache, PasswordHash, SALT_BYTES, no_randomness};
 use crate::recent::Recent;
-use crate::username::{AMBIGUOUS, CHECKED_USERS_MAX};
+use crate::username::{AMBIGUOUS, SlowHashBudget};
 use crate::{Failure, FailureHistory, Judge, Login, Principal, TOO_MANY, Verdict};
 
 pub const WRONG_PASSWORD: Failure =
@@ -46,11 +46,9 @@ struct Search {
 
 impl Search {
     fn new(mut candidates: Vec<Candidate>) -> Self {
-        let mut slow_hashes = 0;
-        let is_deferred = |candidate: &mut Candidate| {
-            let is_slow = !candidate.hash.is_generated();
-            slow_hashes += usize::from(is_slow);
-            is_slow && slow_hashes > CHECKED_USERS_MAX
+        let mut budget = SlowHashBudget::default();
+        let is_deferred = |Candidate { principal, hash }: &mut Candidate| {
+            !hash.is_generated() && !budget.admits((principal.tenant.clone(), principal.name.clone()))
         };
         let deferred = candidates.extract_if(.., is_deferred).collect();
         Self { unchecked: candidates.into(), deferred, matched: Vec::new() }
