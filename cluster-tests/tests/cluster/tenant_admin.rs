@@ -36,6 +36,11 @@ fn a_tenant_is_managed_by_its_local_names_and_removed_with_its_clients() {
         client
     });
     assert_eq!(run("acl check -u ann publish a --tenant acme")["rule"], "allow tenant acme any #");
+    let listed = attempt("rules ls --tenant acme");
+    assert!(
+        listed.stderr.contains("allow tenant acme any #") && !listed.stderr.contains("other"),
+        "{listed:?}"
+    );
     assert_eq!(attempt("rules rm 1 --tenant acme").code, Some(2));
 
     let series = ["rookery_tenant_usage", "rookery_tenant_quota", "rookery_quota_refusals_total"];

@@ -9,6 +9,7 @@ use server::Node;
 use super::error::ApiError;
 use super::fence::STALE_HEADER;
 use super::guard::{forbidden, text};
+use super::warning::WARNING_HEADER;
 
 /// How long a browser may remember what [`preflight`] says, seconds.
 const REMEMBERED_S: &str = "600";
@@ -87,6 +88,7 @@ pub(super) fn preflight() -> Response {
 pub(super) fn allow(response: &mut Response, origin: HeaderValue) {
     response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, STALE_HEADER.into());
+    response.headers_mut().append(header::ACCESS_CONTROL_EXPOSE_HEADERS, WARNING_HEADER.into());
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Origin"));
 }
 

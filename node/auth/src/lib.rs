@@ -17,6 +17,7 @@ mod device;
 mod directory;
 mod exchange;
 mod guesses;
+pub mod lint;
 mod network;
 mod packed;
 mod passwords;
@@ -55,8 +56,8 @@ pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use revision::CredentialRevision;
 pub use role::Role;
 pub use rules::{
-    Actions, Ask, Effect, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject, TENANT_RULES_MAX,
-    TopicPattern,
+    Actions, Ask, Effect, KnownNames, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject,
+    TENANT_RULES_MAX, TopicPattern,
 };
 pub use scope::{GroupScope, OutOfScope, ScopeError, TopicScope};
 pub use secret::SecretHash;
@@ -66,5 +67,5 @@ pub use subscriptions::{
     Claim, SUBSCRIPTIONS_MAX, SubscriptionError, SubscriptionTemplate, TemplateValues, kept_claims,
     read_subscriptions,
 };
-pub use username::{NAMESAKES_MAX, prepare_username};
+pub use username::{CHECKED_USERS_MAX, NAMESAKES_MAX, prepare_username, reachable_users};
 pub use users::{FileAndClusterUsers, UserLineError, UserTable, Users, UsersFileError};

@@ -23,7 +23,7 @@ use util::open_enum::OpenEnum;
 use super::endpoint::{Client, Endpoint};
 use super::exit::{Exit, Failure};
 use super::local::{self, Candidate};
-use super::{out, sinks};
+use super::{out, sinks, warnings};
 
 /// Largest response body, bytes.
 const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
@@ -275,9 +275,8 @@ impl Api {
         let exchange = async {
             let response = client.request(request).await.map_err(|error| way.unreachable(&error))?;
             warn_if_stale(way, path, response.headers());
-            if let Some(Ok(warning)) = response.headers().get(api::WARNING_HEADER).map(|text| text.to_str()) {
-                out::say(&format!("warning: {warning}"));
-            }
+            let headers = response.headers().get_all(api::WARNING_HEADER);
+            headers.iter().filter_map(|text| text.to_str().ok()).for_each(warnings::warn);
             let status = response.status();
             let body = to_bytes(response.into_body(), MAX_ANSWER_BYTES)
                 .await

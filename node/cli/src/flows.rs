@@ -14,7 +14,7 @@ use super::args::{FlowCommand, FlowOptions, FlowOrigin, Format, Promise};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{ensure_complete, list, query};
-use super::{input, out};
+use super::{input, out, warnings};
 
 pub(super) const FILE: &str = "/api/v1/flows.toml";
 /// The field of a definition in which a newer node may report an unknown value.
@@ -29,6 +29,7 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
         }
         FlowCommand::Show { api, name } => {
             let details: FlowDetails = Api::new(api.api).get(&path(&name)).await?;
+            warn(&details.warnings);
             out::show(format, &details, describe)?;
             ensure_complete(&details.unanswered)
         }
@@ -96,7 +97,11 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
         FlowCommand::Pause { api, name } => act(&Api::new(api.api), &name, "pause", format).await,
         FlowCommand::Resume { api, name } => act(&Api::new(api.api), &name, "resume", format).await,
         FlowCommand::Export(api) => {
-            out::file(format, "a file of flows", &Api::new(api.api).get_text(FILE).await?)
+            let text = Api::new(api.api).get_text(FILE).await?;
+            // A flow with a setting of a newer release is exported all the same.
+            let flows: BTreeMap<String, ReportedDefinition> = toml::from_str(&text).unwrap_or_default();
+            flows.iter().for_each(|(name, flow)| warnings::check_exported_flow(name, &flow.known));
+            out::file(format, "a file of flows", &text)
         }
         FlowCommand::Import { api, file, prune, dry_run, yes } => {
             let (api, text) = (Api::new(api.api), input::text(&file)?);
@@ -306,6 +311,7 @@ fn table(flows: &[FlowInfo]) -> String {
 fn describe(details: &FlowDetails) -> String {
     let FlowDetails { name, definition: ReportedDefinition { known: definition, unknown }, nodes, .. } =
         details;
+    let definition = definition.redacted();
     let guarantee = match definition.guarantee {
         Guarantee::Node => "node",
         Guarantee::Cluster => "cluster",

@@ -153,7 +153,7 @@ fn valid_flows(plan: &mut Plan) -> BTreeMap<String, Definition> {
 }
 
 async fn existing(api: &Api, plan: &Plan, flows: &BTreeMap<String, Definition>) -> Result<Existing, Failure> {
-    let RuleList { revision, rules } = api.get(rules::PATH).await?;
+    let RuleList { revision, rules, .. } = api.get(rules::PATH).await?;
     let users = users::list(api).await?.into_iter().map(|user| user.name).collect();
     let mut existing =
         Existing { state: ClusterState { rules, users }, rules_revision: revision, ..Existing::default() };

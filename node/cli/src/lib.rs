@@ -53,6 +53,7 @@ mod units;
 mod unreadable;
 mod users;
 pub mod verbs;
+mod warnings;
 
 #[cfg(test)]
 mod reference;

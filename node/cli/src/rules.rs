@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use api::keys::Me;
 use api::settings::{CheckRequest, Checked, RuleList};
 use auth::Rule;
 use import::mosquitto;
@@ -14,7 +15,7 @@ use super::args::{AclCommand, Format, RulesCommand};
 use super::client::Api;
 use super::definitions::Request;
 use super::exit::{Exit, Failure};
-use super::{input, out};
+use super::{input, out, warnings};
 
 pub(super) const PATH: &str = "/api/v1/rules";
 
@@ -31,8 +32,9 @@ pub(super) struct Imported {
 pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
     match command {
         RulesCommand::Ls(api) => {
-            let list: RuleList = Api::new(api.api).get(PATH).await?;
-            out::show(format, &list, table)
+            let api = Api::new(api.api);
+            show(&api.get(PATH).await?, format)?;
+            note_cluster_rules(&api).await
         }
         RulesCommand::Set { api, file, allow_empty } => {
             let rules =
@@ -40,13 +42,15 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
             replace(&Api::new(api.api), &rules, &file, allow_empty, format).await
         }
         RulesCommand::Add { api, at, rule } => {
-            let rule = parse_arguments(&rule, api.api.tenant.as_ref())?;
+            let tenant = api.api.tenant.clone();
+            let rule = parse_arguments(&rule, tenant.as_ref())?;
             let api = Api::new(api.api).cluster_wide().await;
-            let RuleList { revision, mut rules } = api.get(PATH).await?;
+            let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
             // A second copy would never decide anything, and a script may run this again.
             if at.is_none() && rules.contains(&rule) {
-                return out::show(format, &RuleList { revision, rules }, table);
+                return show(&RuleList { revision, rules, warnings }, format);
             }
+            warnings::mute(&warnings);
             if at.is_none() {
                 warn_if_overridable(&rules, &rule);
             }
@@ -55,7 +59,17 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
                 return Err(no_such_rule(at + 1, rules.len()));
             }
             rules.insert(at, rule);
-            set(&api, rules, Some(revision), format).await
+            set(&api, rules, Some(revision), format).await?;
+            if let Some(tenant) = tenant
+                && is_operator(&api).await
+            {
+                out::say(&format!(
+                    "note: this is rule {} of the cluster's ACL, which `rookery rules ls` lists. {tenant}'s own list is \
+                     unchanged",
+                    at + 1
+                ));
+            }
+            Ok(())
         }
         RulesCommand::Rm { api, number } => {
             if api.api.tenant.is_some() {
@@ -64,7 +78,8 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
                 return Err(Failure::new(Exit::Usage, what));
             }
             let api = Api::new(api.api);
-            let RuleList { revision, mut rules } = api.get(PATH).await?;
+            let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
+            warnings::mute(&warnings);
             if number > rules.len() {
                 return Err(no_such_rule(number, rules.len()));
             }
@@ -180,7 +195,8 @@ pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failur
         return Ok(());
     }
     let api = api.cluster_wide().await;
-    let RuleList { revision, mut rules } = api.get(PATH).await?;
+    let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
+    warnings::mute(&warnings);
     new.retain(|rule| !rules.contains(rule));
     if !new.is_empty() {
         for rule in &new {
@@ -211,7 +227,42 @@ fn no_such_rule(number: usize, count: usize) -> Failure {
 
 async fn set(api: &Api, rules: Vec<String>, revision: Option<u64>, format: Format) -> Result<(), Failure> {
     let list: RuleList = Request::set_rules(&rules, revision).send(api).await?;
-    out::show(format, &list, table)
+    show(&list, format)
+}
+
+fn show(list: &RuleList, format: Format) -> Result<(), Failure> {
+    out::show(format, list, table)?;
+    list.warnings.iter().for_each(|warning| warnings::warn(warning));
+    Ok(())
+}
+
+/// Whether requests without a tenant reach the cluster's ACL, and not that of the key's tenant.
+async fn is_operator(cluster_wide: &Api) -> bool {
+    cluster_wide.get::<Me>("/api/v1/me").await.is_ok_and(|me| me.tenant.is_none())
+}
+
+/// Lists what an operator's `rules add --tenant` has added. Stdout has only the tenant's own list, because `rules set`
+/// reads it back.
+async fn note_cluster_rules(api: &Api) -> Result<(), Failure> {
+    let Some(tenant) = api.tenant() else { return Ok(()) };
+    let api = api.cluster_wide().await;
+    if !is_operator(&api).await {
+        return Ok(());
+    }
+    let RuleList { rules, .. } = api.get(PATH).await?;
+    let names_tenant = |text: &str| Rule::read(text).is_ok_and(|rule| rule.tenant() == Some(tenant.name()));
+    let rows: Vec<_> = (1..)
+        .zip(rules)
+        .filter(|(_, rule)| names_tenant(rule))
+        .map(|(number, rule): (usize, _)| [number.to_string(), rule])
+        .collect();
+    if !rows.is_empty() {
+        out::say(&format!(
+            "note: that is {tenant}'s own list. The cluster's ACL (`rookery rules ls`) also has these rules for it:\n{}",
+            out::table(["#", "RULE"], rows).trim_end()
+        ));
+    }
+    Ok(())
 }
 
 fn table(list: &RuleList) -> String {
@@ -228,7 +279,7 @@ mod tests {
         let lines =
             ["allow user \"a b\" publish x # y", "deny any #", "allow any $SYS/# #", "allow any \"#\" \"a\""];
         let rules: Vec<Rule> = lines.iter().map(|line| line.parse().expect("a rule")).collect();
-        let list = RuleList { revision: 3, rules: rules.iter().map(ToString::to_string).collect() };
+        let list = RuleList { rules: rules.iter().map(ToString::to_string).collect(), ..RuleList::default() };
         let json = out::rendered(Format::Json, &list, table).expect("JSON");
         for shown in [list.rules.join("\n"), table(&list), json] {
             assert_eq!(parse_file(&shown).as_ref(), Ok(&rules), "{shown}");

@@ -24,7 +24,7 @@ use super::args::{Format, UsersCommand};
 use super::client::{Api, escape};
 use super::definitions::Request;
 use super::exit::{Exit, Failure};
-use super::{input, out, password, rules, tenants};
+use super::{input, out, password, rules, tenants, warnings};
 
 /// Users per request.
 const PAGE: usize = 1_000;
@@ -103,8 +103,9 @@ async fn add(
     }
     // Rules go first, so that the clients they allow are never denied in between.
     rules::append(api, new_rules).await?;
+    let warned = warnings::count();
     api.put::<()>(&path(name), &user).await?;
-    out::say(&format!("{} can log in", out::printable(name)));
+    out::say(&format!("{} {}", out::printable(name), outcome(warned)));
     Ok(())
 }
 
@@ -118,6 +119,7 @@ async fn import_file(api: &Api, file: &Path) -> Result<usize, Failure> {
     {
         first.warn(&[]);
     }
+    let warned = warnings::count();
     for (done, (name, hash)) in read.found.iter().enumerate() {
         Request::set_user(name, &Credential::Hash(hash.clone())).execute(api).await.map_err(
             |mut failure| {
@@ -128,8 +130,13 @@ async fn import_file(api: &Api, file: &Path) -> Result<usize, Failure> {
             },
         )?;
     }
-    out::say(&format!("{total} users can log in"));
+    out::say(&format!("{total} users {}", outcome(warned)));
     Ok(total)
+}
+
+/// A node's warning may say that a user cannot log in. `warned`: the number of warnings before the request.
+fn outcome(warned: usize) -> &'static str {
+    if warnings::count() == warned { "can log in" } else { "saved, with warnings" }
 }
 
 pub(super) fn path(name: &str) -> String {

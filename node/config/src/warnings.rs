@@ -30,8 +30,16 @@ impl Effective {
             .chain(certificates)
             .chain(forwarding(config))
             .chain(any_audience(config))
+            .chain(doubtful_subscriptions(config))
             .collect()
     }
+}
+
+fn doubtful_subscriptions(config: &Config) -> impl Iterator<Item = String> {
+    config.clients.subscriptions.iter().filter_map(|template| {
+        let mistake = auth::lint::filter(template.filter(), auth::lint::Placeholders::Expanded)?;
+        Some(format!("clients.subscriptions: {mistake}"))
+    })
 }
 
 /// Variables that look like configuration keys but are not.

@@ -21,6 +21,7 @@ mod memory;
 mod plan;
 mod publish;
 mod queue;
+mod redact;
 mod republish;
 mod responses;
 mod row_id;

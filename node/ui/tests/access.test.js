@@ -67,6 +67,7 @@ test('rules are moved, and say why', async () => {
   await page.getByLabel('Rule 2', { exact: true }).fill('deny publish home/door');
   await save();
   await page.getByText('ACL rules applied on all nodes.').waitFor();
+  await page.getByText('always matches first').waitFor();
   const ask = async (answer) => {
     await page.getByLabel('Topic', { exact: true }).fill('home/door');
     await page.getByRole('button', { name: 'Check' }).click();

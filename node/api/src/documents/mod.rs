@@ -28,6 +28,7 @@ pub mod subscriptions;
 pub mod tenants;
 pub mod traces;
 pub mod unreadable;
+pub mod warnings;
 
 pub use cluster::*;
 pub use error::*;

@@ -120,6 +120,9 @@ pub struct RuleList {
     pub revision: u64,
     /// The first matching rule wins.
     pub rules: Vec<String>,
+    /// One warning for each rule that is probably a mistake, such as one that matches nobody. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Body of `PUT /api/v1/rules`.

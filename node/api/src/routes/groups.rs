@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use auth::lint::{self, Placeholders};
 use auth::{OutOfScope, Rules, SubscriptionTemplate, TopicScope, prepare};
 use axum::Extension;
 use axum::extract::State;
@@ -23,6 +24,7 @@ use crate::request::{Body, Paging, Query, Reply, page_limit, run_to_completion};
 use crate::routes::settings::names;
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::{Name, View};
+use crate::warning::Warning;
 
 /// Most users who join or leave by one request.
 const MEMBERS_PER_REQUEST: usize = 1_000;
@@ -65,6 +67,7 @@ pub async fn show(
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Name(name): Name,
     Body(request): Body<GroupRequest>,
@@ -83,6 +86,8 @@ pub async fn set(
         return Err(ApiError::invalid(what));
     }
     let subscriptions = templates(&request.subscriptions)?;
+    warning.extend(lint::name("group", &name));
+    warning.check_filters(subscriptions.iter().map(SubscriptionTemplate::filter), Placeholders::Expanded);
     if let Some(template) = subscriptions.iter().find(|template| !template.suits_groups()) {
         let what = "group subscriptions also apply to offline clients, so they cannot use certificate or token \
              placeholders";
@@ -140,6 +145,7 @@ pub async fn members(
 pub async fn change_members(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Name(name): Name,
     Body(MembersRequest { add, remove }): Body<MembersRequest>,
@@ -169,6 +175,13 @@ pub async fn change_members(
         let stored = |user: String| user_of_cluster(&member, &user).unwrap_or(user).into();
         let add: Vec<Arc<str>> = add.into_iter().map(stored).collect();
         refuse_other_tenants(&member, &name, &add)?;
+        for user in &add {
+            if let Some(mistake) = lint::name("user", user)
+                && user_of_cluster(&member, user).is_none()
+            {
+                warning.add(&mistake);
+            }
+        }
         let added = add.iter().filter(|user| !group.members.contains(*user)).count();
         let _permit = Allowance::Memberships.reserve(&member, &caller, added).await?;
         let remove = in_all_forms(&group, &remove, &add);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use auth::lint::Placeholders;
 use auth::{Role, SecretHash, TopicScope};
 use auth_backends::jwt::oidc::Oidc;
 use axum::extract::State;
@@ -20,6 +21,7 @@ use crate::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, Me, NewApiKey, SingleSi
 use crate::members::member_of;
 use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
 use crate::tenancy::{View, ensure_declared};
+use crate::warning::Warning;
 
 /// Prefix of every secret, by which scanners find leaked ones.
 const PREFIX: &str = "rookery_";
@@ -95,11 +97,16 @@ pub async fn list(
 pub async fn add(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Body(ApiKeyRequest { name, role, topic, tenant, for_s }): Body<ApiKeyRequest>,
 ) -> Reply<NewApiKey> {
     let name = name_of(name)?;
     let scope = topic.as_deref().map(|filter| scope_of(role, filter)).transpose()?;
+    warning.check_filters(topic.as_deref(), Placeholders::Literal);
+    if for_s == Some(0) {
+        warning.add("a key for 0 seconds has already expired: omit for_s for a key that never expires");
+    }
     let tenant = match (tenant.map(Tenant::try_from).transpose().map_err(ApiError::invalid)?, view.0) {
         (Some(one), Some(other)) if one != other => {
             return Err(ApiError::invalid("the tenant in the body differs from the tenant in the query"));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use auth::lint::{self, Placeholders};
 use auth::{Membership, Subject, SubscriptionTemplate, TemplateValues, read_subscriptions};
 use axum::Extension;
 use axum::extract::State;
@@ -24,6 +25,7 @@ use crate::members::{member_of, wait_committed};
 use crate::presubscriptions::{SubscribeRequest, Subscribed, SubscribedFilter, SubscriptionRequest};
 use crate::request::{Body, Query, Reply, run_to_completion};
 use crate::tenancy::{Name, View};
+use crate::warning::Warning;
 
 /// Longest client id [MQTT-1.5.4].
 const CLIENT_ID_MAX_BYTES: usize = 65_535;
@@ -31,6 +33,7 @@ const CLIENT_ID_MAX_BYTES: usize = 65_535;
 pub async fn subscribe(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Name(id): Name,
     Body(request): Body<SubscribeRequest>,
@@ -44,6 +47,10 @@ pub async fn subscribe(
         let (member, longest_s) = (member_of(&node)?, node.config().limits.session_expiry_max_s);
         let expiry_s = request.session_expiry_s.map(|expiry_s| expiry_s.min(longest_s));
         let filled = fill(&member, &id, &templates, levels_max(&node))?;
+        warning.check_filters(templates.iter().map(SubscriptionTemplate::filter), Placeholders::Expanded);
+        if !member.broker.state().sessions().has_session(&id) {
+            warning.extend(lint::name("client ID", &id));
+        }
         refuse_forbidden(&node, &member, &id, &filled).await?;
         let change = async {
             wait_committed(member.broker.presubscriptions.subscribe_client(&id, &filled, expiry_s)).await

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use auth::Role;
+use auth::lint::Placeholders;
 use axum::Extension;
 use axum::extract::State;
 use broker::{SinkError, audit};
@@ -27,6 +28,7 @@ use crate::queues::{QueueInfo, QueueList, QueueRequest, WorkerInfo, WorkerList};
 use crate::request::{Body, Path, Query, Reply, page_limit, run_to_completion};
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::{Name, View};
+use crate::warning::Warning;
 
 const NEARLY_FULL: f64 = 0.8;
 
@@ -112,19 +114,23 @@ pub(super) fn is_nearly_full(queue: &QueueInfo) -> bool {
 pub async fn add(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Body(request): Body<QueueRequest>,
 ) -> Reply<QueueInfo> {
+    warning.check_filters(request.filters.iter().map(String::as_str), Placeholders::Literal);
     declare(node, caller, view, None, request).await
 }
 
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Path(name): Path<String>,
     Body(request): Body<QueueRequest>,
 ) -> Reply<QueueInfo> {
+    warning.check_filters(request.filters.iter().map(String::as_str), Placeholders::Literal);
     declare(node, caller, view, Some(name), request).await
 }
 

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use auth::lint::Placeholders;
 use axum::extract::State;
 use axum::{Extension, Json};
 use base64::Engine as _;
@@ -29,6 +30,7 @@ use crate::streams::{
 };
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::{Name, View};
+use crate::warning::Warning;
 
 pub async fn list(State(node): State<Arc<Node>>, view: View) -> Reply<StreamList> {
     let member = member_of(&node)?;
@@ -73,19 +75,23 @@ pub(super) fn info(member: &Member, name: &str, stream: &Stream) -> StreamInfo {
 pub async fn add(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Body(request): Body<StreamRequest>,
 ) -> Reply<StreamInfo> {
+    warning.check_filters(request.filters.iter().map(String::as_str), Placeholders::Literal);
     declare(node, caller, view, None, request).await
 }
 
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Path(name): Path<String>,
     Body(request): Body<StreamRequest>,
 ) -> Reply<StreamInfo> {
+    warning.check_filters(request.filters.iter().map(String::as_str), Placeholders::Literal);
     declare(node, caller, view, Some(name), request).await
 }
 

@@ -8,6 +8,7 @@
 //! ```
 
 mod error;
+mod lint;
 mod localize;
 mod name;
 mod packed;
@@ -21,6 +22,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub use error::{RuleError, RuleSyntaxError};
+pub use lint::KnownNames;
 pub(crate) use packed::PackedRule;
 pub use pattern::TopicPattern;
 pub use restriction::TENANT_RULES_MAX;

@@ -78,7 +78,7 @@ impl Who {
 
     /// Tenants choose their own usernames and client IDs, so a name means something only in one of them. `*` alone is
     /// not a name.
-    fn names_clients(&self) -> bool {
+    pub fn names_clients(&self) -> bool {
         self.user.iter().chain(&self.client).any(|name| &*name.text != "*")
     }
 }

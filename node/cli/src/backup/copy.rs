@@ -365,7 +365,7 @@ impl Copy {
     }
 
     async fn rules(&self, tenant: &Tenant) -> Result<(), Failure> {
-        let RuleList { revision, rules } = self.api.get("/api/v1/rules").await?;
+        let RuleList { revision, rules, .. } = self.api.get("/api/v1/rules").await?;
         let live: Result<Vec<Rule>, _> = rules.iter().map(|rule| Rule::read(rule)).collect();
         let live = live.map_err(|error| {
             Failure::new(Exit::Error, format!("cannot read the cluster's rules: {error}"))

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::model::Section;
 use crate::client::{Api, escape};
 use crate::exit::Failure;
-use crate::{out, rules};
+use crate::{rules, warnings};
 
 /// A path, and a body where there is one. Not `Debug`, since a body may contain a password.
 pub enum Request {
@@ -70,12 +70,12 @@ impl Request {
         }
     }
 
-    /// Sends the request, and prints the warnings in the response. Only flows have any.
+    /// Sends the request, and prints the warnings in the response. Only flows and ACLs have any.
     pub async fn execute(&self, api: &Api) -> Result<(), Failure> {
         let response: Value = self.send(api).await?;
-        let name = response["name"].as_str().unwrap_or_default();
+        let prefix = response["name"].as_str().map(|name| format!("flow {name}: ")).unwrap_or_default();
         for warning in response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            out::say(&out::escaped(&format!("warning: flow {name}: {warning}")));
+            warnings::warn(&format!("{prefix}{warning}"));
         }
         Ok(())
     }

@@ -42,6 +42,8 @@ export const connection = {
   recover: async (): Promise<boolean> => false,
   /** This key is not valid any more; `null`: one is needed now. */
   refused: (key: string | null): void => void key,
+  /** A request succeeded, but the node doubts that it does what was meant. */
+  warned: (text: string): void => void text,
 };
 
 export async function request(
@@ -84,6 +86,8 @@ export async function request(
     });
   }
   connection.skewMs = Date.parse(response.headers.get('date') ?? '') + 500 - Date.now() || 0;
+  const warning = response.headers.get('rookery-warning');
+  if (warning) connection.warned(warning);
   if (response.ok) return response;
   const error = await errorOf(response);
   if (response.status === 401) connection.refused(key);

@@ -1,4 +1,6 @@
-/** Short messages about what was done, which go away by themselves. */
+import { connection } from './api';
+
+/** Short messages about what was done, which go away by themselves, and warnings, which stay until they are closed. */
 class Notices {
   list = $state<{ id: number; text: string }[]>([]);
   #last = 0;
@@ -9,9 +11,14 @@ class Notices {
     setTimeout(() => this.remove(id), 6000);
   }
 
+  warn(text: string): void {
+    if (!this.list.some((notice) => notice.text === text)) this.list.push({ id: ++this.#last, text });
+  }
+
   remove(id: number): void {
     this.list = this.list.filter((notice) => notice.id !== id);
   }
 }
 
 export const notices = new Notices();
+connection.warned = (text) => notices.warn(`⚠ ${text}`);

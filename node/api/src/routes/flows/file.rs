@@ -27,6 +27,8 @@ use crate::request::{Query, Reply, TextBody, run_to_completion};
 use crate::routes::settings::change;
 use crate::tenancy::View;
 use crate::tenancy::allowance::Allowance;
+use crate::warning::Warning;
+use crate::warnings::flow_warnings;
 
 const HEAD: &str = "# Rookery flows. `rookery flow import` reads this file.\n";
 /// Changes under way at the same time.
@@ -47,11 +49,12 @@ fn all(node: &Node, caller: &Caller, view: &View) -> Result<All, ApiError> {
 pub async fn export(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
 ) -> Result<Text, ApiError> {
     let local = |(name, flow): (Arc<str>, Flow)| Some((view.local_name(&name)?.into(), flow));
     let flows: All = all(&node, &caller, &view)?.into_iter().filter_map(local).collect();
-    let text = env::blocking(move || written(&flows)).await?;
+    let text = env::blocking(move || written(&flows, &warning)).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"flows.toml\""),
@@ -60,10 +63,12 @@ pub async fn export(
 }
 
 /// Sorted by name, so that two files can be compared.
-fn written(flows: &All) -> Result<String, ApiError> {
+fn written(flows: &All, warning: &Warning) -> Result<String, ApiError> {
     let mut text = HEAD.to_owned();
     for (name, flow) in flows {
-        let table = BTreeMap::from([(name, read(name, &flow.text)?)]);
+        let definition = read(name, &flow.text)?;
+        warning.extend(definition.secret_warning().map(|what| format!("flow {name}: {what}")));
+        let table = BTreeMap::from([(name, definition)]);
         let table = toml::to_string_pretty(&table).map_err(ApiError::invalid)?;
         let _ = write!(text, "\n{table}");
     }
@@ -85,12 +90,20 @@ pub struct Importing {
 pub async fn import(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Query(Importing { prune, dry_run }): Query<Importing>,
     TextBody(text): TextBody,
 ) -> Reply<FlowsImported> {
     run_to_completion(async move {
-        let wanted = env::blocking(move || parsed(&text)).await?;
+        let parse = move || {
+            let wanted = parsed(&text)?;
+            for (name, (definition, _)) in &wanted {
+                warning.extend(flow_warnings(definition).iter().map(|what| format!("flow {name}: {what}")));
+            }
+            Ok::<_, ApiError>(wanted)
+        };
+        let wanted = env::blocking(parse).await?;
         if prune && wanted.is_empty() {
             return Err(ApiError::invalid("the file has no flows; refusing to remove every flow"));
         }
@@ -226,7 +239,7 @@ mod tests {
         let stored = flows.iter().map(|(name, definition)| {
             ((*name).into(), Flow { text: definition.to_text().into(), revision: 1, id: 1 })
         });
-        let text = written(&stored.collect()).expect("readable");
+        let text = written(&stored.collect(), &Warning::default()).expect("readable");
         let read = parsed(&text).expect(&text);
         assert_eq!(read.len(), flows.len(), "{text}");
         for (name, definition) in flows {

@@ -33,6 +33,7 @@ use crate::request::{Body, Paging, Query, Reply, next_cursor, page_limit, run_to
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::contents::{Inventory, Kind};
 use crate::tenancy::{Name, View};
+use crate::warnings::flow_warnings;
 use counters::Counters;
 
 /// Statements, targets and errors are private: this has none of them.
@@ -92,8 +93,7 @@ async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> 
     let nodes = counters::of_each_node(nodes);
     let status =
         counters::sum(nodes.iter().map(|on| &on.status)).map(|sum| node.flows().with_queue(name, sum));
-    let warnings =
-        Statement::parse(&definition.sql).map(|statement| warnings(&statement)).unwrap_or_default();
+    let warnings = flow_warnings(&definition);
     let definition = definition.into();
     Ok(FlowDetails { name: name.to_owned(), revision, definition, status, nodes, warnings, unanswered })
 }
@@ -281,7 +281,8 @@ fn late(what: &str) -> ApiError {
 }
 
 /// A flow in the audit log. Paths and user names of URLs may be secret, and so may options.
-fn audited(name: &str, Definition { sql, to, from, .. }: &Definition) -> serde_json::Value {
+fn audited(name: &str, definition: &Definition) -> serde_json::Value {
+    let Definition { sql, to, from, .. } = &definition.redacted();
     json!({ "name": name, "sql": sql, "to": host_of(to), "from": from.as_deref().map(host_of) })
 }
 

@@ -1,8 +1,9 @@
 //! Bans of clients, users and addresses.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use auth::Banned;
+use auth::{Banned, lint};
 use axum::Extension;
 use axum::extract::State;
 use server::{Member, Node};
@@ -17,6 +18,7 @@ use crate::settings::{BanInfo, BanPage, BanRequest};
 use crate::tenancy::View;
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::contents::{Inventory, Kind};
+use crate::warning::Warning;
 
 /// The bans in force.
 pub async fn list(
@@ -56,6 +58,7 @@ pub async fn list(
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Path((kind, value)): Path<(String, String)>,
     Body(BanRequest { reason, for_s }): Body<BanRequest>,
@@ -65,6 +68,10 @@ pub async fn set(
     let banned = in_one_form(&*member_of(&node)?, &banned);
     if reason.len() > NAME_MAX_BYTES {
         return Err(ApiError::invalid(format!("reason must be at most {NAME_MAX_BYTES} bytes")));
+    }
+    warning.extend(mistake(&*member_of(&node)?, &view, &banned));
+    if for_s == Some(0) {
+        warning.add("a ban for 0 seconds has already expired: omit for_s for a permanent ban");
     }
     let for_ms = for_s.map(|for_s| for_s.saturating_mul(1_000));
     run_to_completion(async move {
@@ -90,6 +97,27 @@ pub async fn lift(
         Ok(())
     })
     .await
+}
+
+/// Why the ban probably matches nobody. A name that is in use is not a mistake, however odd.
+fn mistake(member: &Member, view: &View, banned: &Banned) -> Option<String> {
+    let state = member.broker.state();
+    let (kind, name) = match banned {
+        Banned::Client(id) if !state.sessions().has_session(id) => ("client ID", id),
+        Banned::User(name) if state.settings().user(name).is_none() => ("user", name),
+        Banned::Client(_) | Banned::User(_) | Banned::Network(_) => return None,
+    };
+    if let Some((tenant, _)) = mqtt::tenant::split_name(name)
+        && state.settings().tenant(tenant).is_none()
+    {
+        return Some(format!("the tenant {tenant:?} does not exist, so the ban matches nobody"));
+    }
+    if let Some(Ok(address)) = view.local_name(name).map(str::parse::<IpAddr>) {
+        return Some(format!(
+            "this bans the {kind} \"{address}\": use the kind `address` to ban an IP address"
+        ));
+    }
+    lint::name(kind, name)
 }
 
 fn banned_of(view: &View, kind: &str, value: String) -> Result<Banned, ApiError> {

@@ -4,6 +4,7 @@ mod audited;
 pub mod bans;
 pub mod first_user;
 pub mod names;
+mod namesakes;
 pub mod quotas;
 pub mod rules;
 pub mod user_batch;

@@ -16,6 +16,7 @@ use crate::members::member_of;
 use crate::request::{Body, Paging, Query, Reply, page_limit, run_to_completion};
 use crate::tenancy::{Name, View};
 use crate::tenants::{QuotasRequest, UserQuotas, UserQuotasPage};
+use crate::warning::Warning;
 
 pub async fn list(
     State(node): State<Arc<Node>>,
@@ -53,6 +54,7 @@ pub async fn show(State(node): State<Arc<Node>>, view: View, Name(name): Name) -
 pub async fn set(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    Extension(warning): Extension<Warning>,
     view: View,
     Name(name): Name,
     Body(quotas): Body<QuotasRequest>,
@@ -64,6 +66,9 @@ pub async fn set(
         let member = member_of(&node)?;
         check_tenant(&member, &name)?;
         let name = as_logged_in(&member, name);
+        if user_of_cluster(&member, &name).is_none() {
+            warning.extend(auth::lint::name("user", &name));
+        }
         let wanted = Change::SetUserQuotas { user: name.as_str().into(), quotas: quotas.into() };
         change(&node, &caller, "user_quotas_set", wanted).await?;
         Ok(view.show(info(&member, name)))

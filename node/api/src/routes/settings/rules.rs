@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
+use auth::{Ask, KnownNames, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, Tenant, tenant, topic};
@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Node;
 use state::Change;
+use util::env;
 
 use super::users::check_tenant;
 use super::{change, user_of_cluster};
@@ -23,19 +24,30 @@ use crate::settings::{CheckRequest, Checked, RuleList, RulesRequest};
 use crate::tenancy::View;
 
 pub async fn show(State(node): State<Arc<Node>>, view: View) -> Reply<RuleList> {
-    rule_list(&node, &view).map(Json)
+    rule_list(&node, &view).await.map(Json)
 }
 
-fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
+async fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
     let member = member_of(node)?;
-    let state = member.broker.state();
-    if let Some(tenant) = view.tenant() {
-        let (rules, revision) =
-            state.settings().tenant_rules().get(tenant.name()).cloned().unwrap_or_default();
-        return Ok(RuleList { revision, rules: rules.0.iter().map(Rule::local_text).collect() });
-    }
-    let (rules, revision) = state.settings().rules();
-    Ok(RuleList { revision, rules: rules.0.iter().map(ToString::to_string).collect() })
+    let (rules, revision) = {
+        let state = member.broker.state();
+        match view.tenant() {
+            Some(tenant) => state.settings().tenant_rules().get(tenant.name()).cloned().unwrap_or_default(),
+            None => {
+                let (rules, revision) = state.settings().rules();
+                (rules.clone(), revision)
+            }
+        }
+    };
+    let text: fn(&Rule) -> String = if view.tenant().is_some() { Rule::local_text } else { Rule::to_string };
+    let list = env::blocking(move || {
+        let known = KnownNames {
+            has_user: &|name| member.broker.state().settings().user(name).is_some(),
+            has_tenant: &|name| member.broker.state().settings().tenant(name).is_some(),
+        };
+        RuleList { revision, rules: rules.0.iter().map(text).collect(), warnings: rules.lint(known, text) }
+    });
+    Ok(list.await)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -73,7 +85,7 @@ pub async fn set(
     };
     run_to_completion(async move {
         change(&node, &caller, "rules_set", wanted).await?;
-        rule_list(&node, &view)
+        rule_list(&node, &view).await
     })
     .await
 }

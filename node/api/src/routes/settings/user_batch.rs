@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use auth::{GeneratedPassword, User};
+use auth::{GeneratedPassword, User, lint};
 use axum::Extension;
 use axum::extract::State;
 use broker::{ChangeFailed, audit};
@@ -12,8 +12,8 @@ use server::{Member, Node};
 use state::{Change, Unchanged, UserBatch};
 use util::env;
 
-use super::first_user;
-use super::users::{check_cost, check_new_user, hash_of, name_of, rotation, verifier_of, warn_of_namesake};
+use super::users::{check_cost, check_new_user, hash_of, name_of, rotation, verifier_of};
+use super::{first_user, namesakes};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -54,7 +54,13 @@ pub async fn add(
             let replaced = if replace || grace_s.is_some() { existing.len() } else { 0 };
             let shown = format!("{count} users from {first} to {last}, replacing {replaced}");
             audit::noted(&caller.name, "users_set", &shown, committed)?;
-            users.iter().any(|(name, _)| warn_of_namesake(&member, &view, name, &warning));
+            let check = move || {
+                for (name, _) in users.iter() {
+                    warning.extend(lint::name("user", name));
+                    warning.extend(namesakes::warning(&member, name));
+                }
+            };
+            env::blocking(check).await;
         }
         Ok(view.show(UserBatchResult { generated, existing }))
     })

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use auth::scram::{SALT_BYTES as SCRAM_SALT_BYTES, Verifier, iterations_of};
-use auth::{Directory as _, PasswordHash, User, prepare_username};
+use auth::{Directory as _, PasswordHash, User, lint, prepare_username};
 use axum::Extension;
 use axum::extract::State;
 use mqtt::tenant;
@@ -12,7 +12,7 @@ use server::{Member, Node};
 use state::{Change, Settings, SettingsTable, UserBatch};
 use util::env;
 
-use super::{change, first_user};
+use super::{change, first_user, namesakes};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
@@ -97,7 +97,10 @@ pub async fn set(
         }
         check_new_user(&member, &view, &name)?;
         change(&node, &caller, "user_set", wanted).await?;
-        warn_of_namesake(&member, &view, &name, &warning);
+        if is_new {
+            warning.extend(lint::name("user", &name));
+        }
+        warning.extend(namesakes::warning(&member, &name));
         Ok(())
     })
     .await
@@ -182,25 +185,8 @@ fn warn_of_leftovers(member: &Member, name: &str, warning: &Warning) {
     if !found.is_empty() {
         let found = found.join(", ");
         warning
-            .set(&format!("the username still has {found}; remove them before you give it to someone else"));
+            .add(&format!("the username still has {found}; remove them before you give it to someone else"));
     }
-}
-
-/// Returns whether the user has a namesake. Passwords are not compared, or a tenant could test guesses at another's.
-pub(super) fn warn_of_namesake(member: &Member, view: &View, name: &str, warning: &Warning) -> bool {
-    let is_at_risk = {
-        let state = member.broker.state();
-        let settings = state.settings();
-        settings.has_namesake(name) && settings.user(name).is_some_and(|user| !user.has_generated_password())
-    };
-    if is_at_risk {
-        warning.set(&format!(
-            "the username \"{}\" is not unique in the cluster: if its password is not either, logins are refused on \
-             shared listeners. Use a unique password, or the tenant's own host name or port",
-            view.local_name(name).unwrap_or(name).escape_default()
-        ));
-    }
-    is_at_risk
 }
 
 pub(super) fn name_of(name: &str) -> Result<Arc<str>, ApiError> {

@@ -4,14 +4,19 @@
   import { Attempt } from '../../lib/attempt.svelte';
   import { language } from '../../lib/i18n/index.svelte';
   import { load } from '../../lib/load.svelte';
-  import { Badge, Button, Empty, Failure, Field, Loaded, Panel } from '../../lib/ui';
+  import { Badge, Button, Empty, Failure, Field, Loaded, Panel, Words } from '../../lib/ui';
   import Check from './Check.svelte';
 
   /** More of them are edited as text only. */
   const MOST_ROWS = 200;
 
   const t = $derived(language.texts.access);
-  const saved = load((signal) => api.get<{ revision: number; rules: string[] }>('rules', {}, signal));
+  interface RuleList {
+    revision: number;
+    rules: string[];
+    warnings?: string[];
+  }
+  const saved = load((signal) => api.get<RuleList>('rules', {}, signal));
   interface Row {
     id: number;
     text: string;
@@ -122,6 +127,9 @@
           <p class="soft form">{t.ruleForm}</p>
         {/if}
         {#if attempt.error}<Failure error={attempt.error} />{/if}
+        {#each saved.value?.warnings ?? [] as warning, at (at)}
+          <p class="warning" role="status"><Words text={warning} /></p>
+        {/each}
         <div class="row">
           <Button type="submit" look="main" busy={attempt.busy} disabled={!isChanged}>{t.saveRules}</Button>
           {#if isChanged || attempt.error}<Button onclick={() => saved.reload()}>{t.discard}</Button>{/if}
@@ -152,6 +160,10 @@
   .wrong input {
     border-color: var(--bad);
     outline: 1px solid var(--bad);
+  }
+  .warning {
+    color: var(--warn);
+    overflow-wrap: anywhere;
   }
   .form {
     font-size: 0.9rem;
