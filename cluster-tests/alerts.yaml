@@ -351,6 +351,35 @@ tests:
             exp_annotations:
               summary: "The certificate of listeners.tls on n1 expires in 9d 22h 20m 0s. Renew it: the node reloads it automatically, without dropping connections."
 
+  - name: two nodes report the same fleet, and one refuses an expired certificate and a few strangers
+    interval: 1m
+    input_series:
+      - series: rookery_tls_client_certificates{job="a", instance="n1", state="valid"}
+        values: 900x10
+      - series: rookery_tls_client_certificates{job="a", instance="n1", state="due"}
+        values: 598x10
+      - series: rookery_tls_client_certificates{job="a", instance="n1", state="expired"}
+        values: 2x10
+      - series: rookery_tls_client_certificates{job="a", instance="n2", state="due"}
+        values: 598x10
+      - series: rookery_tls_handshake_failures_total{job="a", instance="n1", cause="expired"}
+        values: 0 0 0 0 0 0 1 1 1 1
+      - series: rookery_tls_handshake_failures_total{job="a", instance="n1", cause="untrusted"}
+        values: 0+2x10
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: RookeryClientCertificatesExpire
+        exp_alerts:
+          - exp_labels: {job: a, severity: warning}
+            exp_annotations:
+              summary: "600 client certificates are due for renewal or have expired. Run `rookery tls status` to list them."
+      - eval_time: 8m
+        alertname: RookeryHandshakesFailing
+        exp_alerts:
+          - exp_labels: {job: a, instance: n1, cause: expired, severity: warning}
+            exp_annotations:
+              summary: "TLS handshakes are failing on n1, with the cause expired. Find the clients with `rookery events --kind refusal`, or in the node's log."
+
   - name: a disk that fills up within a day
     interval: 5m
     input_series:

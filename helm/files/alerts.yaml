@@ -352,6 +352,20 @@ groups:
           severity: warning
         annotations:
           summary: "The changed TLS files of {{ $labels.listener }} on {{ $labels.instance }} are unusable, and the previous ones last only until a restart. Run `rookery config reload` to see the error."
+      - alert: RookeryClientCertificatesExpire
+        expr: max by (job) (sum without (state) (rookery_tls_client_certificates{state!="valid"})) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} client certificates are due for renewal or have expired. Run `rookery tls status` to list them."
+      - alert: RookeryHandshakesFailing
+        expr: increase(rookery_tls_handshake_failures_total{cause="expired"}[5m]) > 0 or increase(rookery_tls_handshake_failures_total[5m]) >= 30
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "TLS handshakes are failing on {{ $labels.instance }}, with the cause {{ $labels.cause }}. Find the clients with `rookery events --kind refusal`, or in the node's log."
       - alert: RookeryConfigRefused
         expr: rookery_config_last_reload_successful == 0
         for: 5m

@@ -3,12 +3,13 @@
 use std::fs;
 use std::sync::Arc;
 
-use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster};
+use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, cli};
 use cluster_tests::http;
 use cluster_tests::login::connect_as;
 use cluster_tests::mqtt::{Options, Transport};
-use cluster_tests::tls::{self, Authority, CRL_FILE, authority};
+use cluster_tests::tls::{self, Authority, CRL_FILE, Issued, authority};
 use cluster_tests::wait::eventually;
+use serde_json::Value;
 
 /// A node with a revocation list that is valid in these hours from now.
 fn start(hours: std::ops::Range<i64>) -> Cluster {
@@ -104,4 +105,83 @@ fn chains_revocation_lists_and_api_keys_are_in_one_inventory() {
     eventually("the key's alarm", AGREE_TIMEOUT, || {
         get("/api/v1/live?events=2").ok()?.1.contains("API key ci expires in").then_some(())
     });
+}
+
+fn accepts(to: Transport, certificate: &Issued) -> bool {
+    let config = Arc::new(authority().client(Some(certificate), rustls::ALL_VERSIONS));
+    connect_as(to, &Options::v5("device"), &config).is_ok()
+}
+
+fn known_clients(cluster: &Cluster, node: usize) -> Value {
+    http::json(http::get(cluster.api(node), "/api/v1/expiries"))["client_certificates"].clone()
+}
+
+fn await_counts(cluster: &Cluster, node: usize, total: u64, due: u64) {
+    eventually("the counts of client certificates", 2 * AGREE_TIMEOUT, || {
+        let known = known_clients(cluster, node);
+        (known["total"] == total && known["due"] == due).then_some(())
+    });
+}
+
+#[test]
+fn client_certificates_count_until_they_are_renewed_on_any_node_or_revoked() {
+    let mut cluster = Cluster::start(2);
+    let successor = Authority::new("successor");
+    let ca = cluster.path().join("client-cas.pem");
+    let crl = cluster.path().join(CRL_FILE);
+    fs::write(&ca, authority().pem() + &successor.pem()).expect("written");
+    fs::write(&crl, authority().revoke(&[]) + &successor.revoke(&[])).expect("written");
+    cluster.stop_all();
+    for node in [1, 2] {
+        cluster.node(node).configure_tls(&format!("ca_file = {ca:?}\ncrl_file = {crl:?}"));
+    }
+    cluster.start_all();
+
+    let retired = authority().issue_valid("retired", None, -8_000..48);
+    assert!(accepts(Transport::Tls(cluster.tls(1)), &authority().issue_valid("meter", None, -8_000..12)));
+    assert!(accepts(Transport::Wss(cluster.wss(2)), &retired));
+    await_counts(&cluster, 2, 2, 2);
+    await_counts(&cluster, 1, 2, 2);
+    await_alarm(&cluster, "client_certificates_expire", true);
+    assert_eq!(cluster.metric(1, "rookery_tls_client_certificates_expiring{within_days=\"1\"}"), 1.0);
+    let status = cli::run_json(cluster.api(2), &["tls", "status", "--search", "CN=meter"], "");
+    assert!(status.stdout.contains("CN=meter") && !status.stdout.contains("CN=retired"), "{}", status.stdout);
+
+    // Node 1 may stop before it has heard of the renewal, and must not bring the old certificate back.
+    assert!(accepts(Transport::Tls(cluster.tls(2)), &successor.issue_valid("meter", None, -1..8_000)));
+    cluster.stop_all();
+    cluster.start_all();
+    await_counts(&cluster, 1, 2, 1);
+    await_counts(&cluster, 2, 2, 1);
+
+    fs::write(&crl, authority().revoke(&[&retired]) + &successor.revoke(&[])).expect("written");
+    assert_eq!(reload(&cluster).0, 200);
+    await_counts(&cluster, 1, 1, 0);
+    // Retiring the old CA also removes its revocation list.
+    fs::write(&ca, successor.pem()).expect("written");
+    fs::write(&crl, successor.revoke(&[])).expect("written");
+    assert_eq!(reload(&cluster).0, 200);
+    assert_eq!(known_clients(&cluster, 1)["total"], 1);
+    await_alarm(&cluster, "client_certificates_expire", false);
+}
+
+#[test]
+fn refused_client_certificates_raise_an_alarm_and_are_never_listed() {
+    let cluster = start(-1..1_000);
+    let failures = |cause: &str| {
+        cluster.metric(1, &format!("rookery_tls_handshake_failures_total{{cause=\"{cause}\"}}"))
+    };
+    // The impostor's name is that of the trusted CA.
+    let impostor = Authority::new("test authority");
+    for forged in [impostor.issue_valid("forged", None, -9..-1), impostor.issue_valid("forged", None, -9..1)]
+    {
+        assert!(!accepts(Transport::Tls(cluster.tls(1)), &forged));
+    }
+    assert_eq!([failures("untrusted"), failures("expired")], [2.0, 0.0]);
+    await_alarm(&cluster, "handshakes_failing", false);
+
+    assert!(!accepts(Transport::Wss(cluster.wss(1)), &authority().issue_valid("late", None, -9_000..-1)));
+    assert_eq!(failures("expired"), 1.0);
+    await_alarm(&cluster, "handshakes_failing", true);
+    assert_eq!(known_clients(&cluster, 1)["total"], 0);
 }

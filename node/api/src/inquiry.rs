@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use mqtt::{ReasonCode, Tenant};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use server::client_certificates::Cursor;
 use server::{Lag, Member, Node};
 use session::Cause;
 use state::{FeedRange, Incarnation, NodeId, Offset, Span};
@@ -84,6 +85,8 @@ pub(super) enum Question {
     Listeners,
     /// Its certificates and revocation lists.
     Expiries,
+    /// The changes to its known client certificates.
+    ClientCertificates(Cursor),
     /// Which of its workers have these jobs.
     JobWorkers {
         queue: String,
@@ -246,6 +249,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Result<Vec<u8>, Status> 
         Question::History { window } => json(&history::here(&node, window)?),
         Question::Config => json(&configuration::here(&node)),
         Question::Expiries => json(&expiries::of_files(&node)),
+        Question::ClientCertificates(cursor) => json(&node.client_certificates().export(cursor)),
         Question::Events(search) => json(&events::here(&node, &member, search)),
         Question::Trend { series } => json(&history::trends::here(&node, &member, &series)),
         Question::Listeners => json(&nodes::listeners_here(&node)),

@@ -84,6 +84,8 @@ impl Frontend for Api {
         env::spawn(routes::live::history::recorder::run(Arc::downgrade(&node)));
         env::spawn(routes::events::recorder::run(node.clone(), sites.clone()));
         env::spawn(routes::events::recorder::sample_waits(Arc::downgrade(&node)));
+        env::spawn(routes::expiries::clients::maintain(Arc::downgrade(&node)));
+        env::spawn(routes::expiries::clients::follow_peers(Arc::downgrade(&node)));
         if node.config().alarms_webhook.is_set() {
             env::spawn(self.notifier.clone().run(Arc::downgrade(&node), sites.clone()));
         }

@@ -39,8 +39,8 @@ pub use pipe::{Piped, serve, serve_websocket};
 pub use proxy::{ForwardedHeader, ForwardedPolicy, ProxySources};
 pub use server::Server;
 pub use tls::{
-    Acceptor, Loaded, RECORD_BYTES, Role as TlsRole, TenantDomain, TicketKey, TicketKeySet, TicketKeys,
-    TlsFileError, TlsFiles, Validity, hello,
+    Acceptor, HandshakeFailure, HandshakeLog, Loaded, RECORD_BYTES, Role as TlsRole, Sighting, TenantDomain,
+    TicketKey, TicketKeySet, TicketKeys, TlsFileError, TlsFiles, Validity, hello,
 };
 pub use websocket::{AllowedOrigin, OriginPolicy};
 

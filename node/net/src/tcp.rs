@@ -14,7 +14,7 @@ use super::listener_limits::ListenerLimits;
 use super::mailbox::{Mailbox, ToLoop};
 use super::quick_ack::AckState;
 use super::sockets::TcpStream;
-use super::tls::TenantDomain;
+use super::tls::{Acceptor, TenantDomain};
 
 /// What all connections of a loop have in common that came through one listener, unless it or the limits were
 /// reconfigured between them.
@@ -27,6 +27,7 @@ pub(super) struct Entrance {
     listener: Option<&'static str>,
     tenant: Option<Tenant>,
     pub(super) tenant_domain: Option<TenantDomain>,
+    pub(super) acceptor: Option<Arc<Acceptor>>,
 }
 
 /// The entrances of a loop that are in use.
@@ -54,6 +55,7 @@ impl Entrances {
             durability: options.durability,
             listener: options.name,
             tenant: options.tenant.clone(),
+            acceptor: options.acceptor.clone(),
             tenant_domain: options.tenant_domain.clone(),
         });
         self.0.retain(|entrance| Arc::strong_count(entrance) > 1);

@@ -8,6 +8,7 @@ mod allocator;
 pub mod archive;
 pub mod backup;
 mod capacity;
+pub mod client_certificates;
 mod client_id_conflicts;
 mod clock_skew;
 mod configuration;

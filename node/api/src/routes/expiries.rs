@@ -1,17 +1,21 @@
 //! The inventory of what expires. Alarms, metrics, the CLI and the dashboard all derive from it.
 
+pub mod clients;
+
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use net::{TlsRole, Validity};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use server::{Member, Node};
 use util::env;
 
 use crate::expiries::{Expiry, ExpiryList};
 use crate::inquiry::{Question, ask};
 use crate::members::{Names, member_of};
-use crate::request::Reply;
+use crate::request::{DEFAULT_PAGE, Query, Reply};
 
 pub const CLIENT_CA: &str = "client_ca";
 pub const CRL: &str = "crl";
@@ -22,7 +26,17 @@ const NOTICE_S: i64 = 14 * DAY_S;
 /// Replacing a CA can mean updating a fleet.
 const CA_NOTICE_S: i64 = 90 * DAY_S;
 
-pub async fn list(State(node): State<Arc<Node>>) -> Reply<ExpiryList> {
+const CLIENTS_MAX: usize = 10_000;
+
+#[derive(Deserialize, JsonSchema)]
+pub struct ExpiryQuery {
+    /// Lists only the client certificates whose name, issuer or serial number contains this text.
+    search: Option<String>,
+    /// The number of client certificates to list: 100 by default, at most 10,000.
+    limit: Option<usize>,
+}
+
+pub async fn list(State(node): State<Arc<Node>>, Query(query): Query<ExpiryQuery>) -> Reply<ExpiryList> {
     let member = member_of(&node)?;
     let names = Names::of_members(&member);
     let (answers, failed) = ask::<Vec<Expiry>>(&node, &member, names.ids(), &Question::Expiries).await;
@@ -37,7 +51,10 @@ pub async fn list(State(node): State<Arc<Node>>) -> Reply<ExpiryList> {
         }
         is_same
     });
-    Ok(Json(ExpiryList { expiries, unanswered: names.of_all(failed) }))
+    let limit = query.limit.unwrap_or(DEFAULT_PAGE).min(CLIENTS_MAX);
+    let search = query.search.unwrap_or_default();
+    let client_certificates = env::blocking(move || clients::report(&node, &search, limit)).await;
+    Ok(Json(ExpiryList { expiries, unanswered: names.of_all(failed), client_certificates }))
 }
 
 pub fn now_s() -> i64 {

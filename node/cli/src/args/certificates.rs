@@ -82,5 +82,16 @@ pub enum TlsCommand {
         dir: PathBuf,
     },
     /// Show when the certificates, revocation lists and API keys of a running cluster expire.
-    Status(NodeArgs),
+    ///
+    /// Also lists the client certificates that the nodes have seen in handshakes, the earliest expiry first.
+    Status {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// List only the client certificates whose name, issuer or serial number contains this text.
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        /// The number of client certificates to list.
+        #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=10_000))]
+        limit: u32,
+    },
 }

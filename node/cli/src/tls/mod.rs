@@ -1,6 +1,7 @@
 //! `rookery tls …`
 
 mod authority;
+mod status;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -10,7 +11,6 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::expiries::ExpiryList;
 use rcgen::{CertificateParams, KeyPair, RsaKeySize};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -21,9 +21,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certific
 use self::authority::{Authority, is_due, new_key, validity_of};
 use crate::args::{Format, IssueArgs, TlsCommand};
 use crate::backup::shown_time;
-use crate::client::Api;
 use crate::exit::{Exit, Failure};
-use crate::listing::ensure_complete;
 use crate::{out, units};
 
 const CA: &str = "ca";
@@ -48,7 +46,9 @@ pub async fn run(command: TlsCommand, format: Format) -> Result<(), Failure> {
         })?,
         TlsCommand::Renew { names, dir, validity } => renew(&dir, &names, validity)?,
         TlsCommand::Ls { dir } => certificates_in(&dir)?,
-        TlsCommand::Status(node) => return status(&Api::new(node), format).await,
+        TlsCommand::Status { node, search, limit } => {
+            return status::run(node, search.as_deref(), limit, format).await;
+        }
     };
     let describe = |path: &PathBuf| {
         with_certificate(path, |certificate| {
@@ -68,18 +68,6 @@ pub async fn run(command: TlsCommand, format: Format) -> Result<(), Failure> {
         });
         out::table(["FILE", "EXPIRES", "LEFT", "SUBJECT"], rows)
     })
-}
-
-async fn status(api: &Api, format: Format) -> Result<(), Failure> {
-    let list: ExpiryList = api.get("/api/v1/expiries").await?;
-    out::show(format, &list, |list| {
-        let rows = list.expiries.iter().map(|item| {
-            let (expires, left) = expiry(item.expires_at_s);
-            [expires, left, item.kind.clone(), item.source.clone(), item.nodes.join(","), item.name.clone()]
-        });
-        out::table(["EXPIRES", "LEFT", "KIND", "SOURCE", "NODES", "NAME"], rows)
-    })?;
-    ensure_complete(&list.unanswered)
 }
 
 fn expiry(at_s: i64) -> (String, String) {

@@ -115,6 +115,11 @@ impl DataDir {
         self.0.join("events.json")
     }
 
+    /// The client certificates that the cluster has seen in handshakes.
+    pub fn client_certificates(&self) -> PathBuf {
+        self.0.join("client-certificates.jsonl")
+    }
+
     pub fn reserve(&self) -> PathBuf {
         self.0.join("reserve")
     }

@@ -1,5 +1,6 @@
 //! The TLS settings for new connections of a listener.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
@@ -16,7 +17,7 @@ use super::rejected::NamingVerifier;
 use super::session::{Session, fragment_size};
 use super::summary::CertificateSummary;
 use super::tickets::{TicketPolicy, Ticketer};
-use super::{TicketKeys, TlsFileError, TlsFiles};
+use super::{HandshakeLog, TicketKeys, TlsFileError, TlsFiles};
 use crate::Kind;
 
 /// The certificates of one listener, shared by the event loops. New connections use those that were loaded
@@ -31,6 +32,7 @@ pub struct Acceptor {
     read: Mutex<(TlsFiles, Written)>,
     /// Why their changed contents are not.
     failure: Mutex<Option<TlsFileError>>,
+    handshakes: HandshakeLog,
 }
 
 /// What is derived from the files.
@@ -86,6 +88,7 @@ impl Acceptor {
             settings: RwLock::new(settings),
             read: Mutex::new((files, written)),
             failure: Mutex::default(),
+            handshakes: HandshakeLog::default(),
         }))
     }
 
@@ -130,6 +133,16 @@ impl Acceptor {
     /// The certificates and revocation lists in use.
     pub fn inventory(&self) -> Vec<Validity> {
         self.settings.read().inventory.items.clone()
+    }
+
+    /// The certificates in the revocation lists in use, identified as by [`Sighting::certificate`](super::Sighting).
+    pub fn revoked(&self) -> Arc<BTreeSet<u64>> {
+        self.settings.read().inventory.revoked.clone()
+    }
+
+    /// The outcomes of the handshakes of MQTT clients.
+    pub fn handshakes(&self) -> &HandshakeLog {
+        &self.handshakes
     }
 
     /// The section of the configuration for this listener.

@@ -1,8 +1,13 @@
 //! The validity periods of a listener's certificates and revocation lists.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use x509_parser::error::X509Error;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+
+use super::sighting::certificate_id;
 
 /// A new certificate may come from a machine whose clock is slightly ahead.
 const CLOCK_TOLERANCE_S: i64 = 300;
@@ -32,6 +37,7 @@ pub struct Validity {
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     pub items: Vec<Validity>,
+    pub revoked: Arc<BTreeSet<u64>>,
     /// Why the revocation lists do not fit the CAs.
     crl_mismatch: Option<String>,
     /// What a successor must keep: the key of a file, the error without it, and whether it is there.
@@ -88,6 +94,10 @@ impl Inventory {
             let is_covered = lists.is_empty() || lists.iter().any(|list| list.issuer() == ca.subject());
             self.traits.push(("crl_file", format!("the list of {} is missing", ca.subject()), is_covered));
         }
+        let revoked = lists.iter().flat_map(|list| {
+            list.iter_revoked_certificates().map(|entry| certificate_id(list.issuer(), entry.raw_serial()))
+        });
+        self.revoked = Arc::new(revoked.collect());
         let mut covers_a_ca = lists.is_empty();
         for list in &lists {
             let subject = list.issuer().to_string();

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use rustls::pki_types::CertificateDer;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, InsufficientSizeError, UnbufferedStatus,
@@ -55,9 +56,9 @@ impl Session {
         self.tls.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
-    /// The client's certificate, DER.
-    pub fn client_certificate(&self) -> Option<&[u8]> {
-        self.tls.peer_certificates()?.first().map(|certificate| &**certificate)
+    /// The client's certificate, followed by its intermediates. Empty if it has sent none.
+    pub fn client_chain(&self) -> &[CertificateDer<'static>] {
+        self.tls.peer_certificates().unwrap_or_default()
     }
 
     /// Decrypts bytes from the socket, and appends the data to `plain`. What TLS answers is in `outgoing`, also after an

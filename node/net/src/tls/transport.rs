@@ -11,9 +11,11 @@ use mio::Token;
 use mqtt::Tenant;
 use parking_lot::{Mutex, MutexGuard};
 use session::{Context, Durability, Limits, Metric, Transport, pool};
+use util::env;
 
 use super::client_certificate;
 use super::session::Session;
+use super::sighting::PendingSighting;
 use crate::mailbox::ToLoop;
 use crate::tcp::TcpTransport;
 
@@ -84,6 +86,12 @@ impl TlsTransport {
                 if state.session.is_resumed() { Metric::TlsResumed } else { Metric::TlsFullHandshakes };
             self.context().counters.increment(kind);
         }
+        if was_shaking_hands
+            && let Err(error) = &result
+            && let Some(acceptor) = &self.tcp.entrance.acceptor
+        {
+            acceptor.handshakes().record_failure(error, env::boot_ms());
+        }
         if state.session.outgoing.len() > waited && self.send(&mut state).is_err() {
             // The rest is written when the socket is writable, or the next read finds the connection broken.
         }
@@ -130,9 +138,16 @@ impl TlsTransport {
         {
             self.requested_tenant.get_or_init(|| tenant);
         }
-        if let Some(Ok(certificate)) = session.client_certificate().map(client_certificate::parse) {
-            self.certificate.get_or_init(|| Arc::new(certificate));
+        let chain = session.client_chain();
+        let Some(Ok(names)) = chain.first().map(|leaf| client_certificate::parse(leaf)) else { return };
+        // A ticket carries the certificate of its full handshake, which the device may have replaced since.
+        if !session.is_resumed()
+            && let Some(acceptor) = &self.tcp.entrance.acceptor
+            && let Some(sighting) = PendingSighting::new(chain, &names, self.tcp.tenant(), env::wall_ms())
+        {
+            acceptor.handshakes().record_sighting(sighting);
         }
+        self.certificate.get_or_init(|| Arc::new(names));
     }
 
     /// Sends the records that wait, unless another thread does. The lock is free during the system call.

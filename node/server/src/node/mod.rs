@@ -49,6 +49,7 @@ use super::survey::Surveys;
 use super::sys::Sys;
 use super::{descriptors, drain};
 use crate::Trends;
+use crate::client_certificates::ClientCertificates;
 use config::Config;
 
 /// How often to check whether all clients have gone.
@@ -61,6 +62,8 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sending the last spans may take.
 const SPAN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for its disk to take the known client certificates.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The information on this node that it gives to the other members.
 ///
@@ -136,6 +139,7 @@ pub struct Node {
 
 /// What observes the node, its peers and its clients.
 struct Monitors {
+    client_certificates: Arc<ClientCertificates>,
     clock_skew: Arc<ClockSkew>,
     disk: Arc<Disk>,
     overload: Arc<Overload>,
@@ -177,6 +181,10 @@ impl Node {
             formation: Formation::default(),
             flows: FlowRunner::default(),
             monitors: Monitors {
+                client_certificates: ClientCertificates::new(
+                    shared.dir.client_certificates(),
+                    shared.acceptors.clone(),
+                ),
                 clock_skew: Arc::default(),
                 disk,
                 overload: Arc::default(),
@@ -298,6 +306,10 @@ impl Node {
         &self.acceptors
     }
 
+    pub fn client_certificates(&self) -> &Arc<ClientCertificates> {
+        &self.monitors.client_certificates
+    }
+
     pub fn disk(&self) -> &Disk {
         &self.monitors.disk
     }
@@ -408,6 +420,15 @@ impl Node {
             if tokio::time::timeout(RAFT_STOP_TIMEOUT, member.stop()).await.is_err() {
                 warn!("Raft shutdown timed out; forcing an unclean stop");
             }
+        }
+        let known = self.monitors.client_certificates.clone();
+        let field = self.config().auth.certificate_name;
+        let saved = env::blocking(move || {
+            known.refresh(field);
+            known.save()
+        });
+        if let Ok(Err(error)) = tokio::time::timeout(SAVE_TIMEOUT, saved).await {
+            warn!(%error, "cannot save the known client certificates");
         }
         // Write the trace lines recorded so far.
         self.monitors.traces.exchange(Vec::new()).await;

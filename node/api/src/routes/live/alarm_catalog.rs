@@ -257,6 +257,18 @@ const KINDS: &[Kind] = &[
         "how-to/tls.md#expiry",
     ),
     shared(
+        "client_certificates_expire",
+        Warning,
+        "Devices last connected with a certificate that expires within up to 30 days, or has recently expired.",
+        "how-to/monitoring.md#client-certificates",
+    ),
+    shared(
+        "handshakes_failing",
+        Warning,
+        "In the last 5 minutes, a node refused an expired client certificate, or 30 TLS handshakes failed for another cause.",
+        "how-to/troubleshooting.md#tls-handshakes-fail",
+    ),
+    shared(
         "api_key_expires",
         Warning,
         "An API key expires within 14 days, or expired within the last day.",
@@ -359,7 +371,8 @@ alarm that follows from another has that alarm's code in `caused_by`, and is not
 
     #[test]
     fn the_catalog_lists_exactly_the_codes_that_are_raised() {
-        let (source, _tests) = include_str!("alarms.rs").split_once("#[cfg(test)]").unwrap();
+        let files = [include_str!("alarms.rs"), include_str!("alarms/certificates.rs")];
+        let source = files.map(|file| file.split_once("#[cfg(test)]").unwrap().0).concat();
         let is_snake_case =
             |text: &str| text.contains('_') && text.chars().all(|c| c == '_' || c.is_ascii_lowercase());
         let raised: BTreeSet<&str> =

@@ -1,6 +1,8 @@
 //! The conditions that raise alarms. Each code needs an entry in `alarm_catalog.rs`. `helm/files/alerts.yaml` has the
 //! equivalent Prometheus rules.
 
+mod certificates;
+
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -9,13 +11,12 @@ use server::{Member, Node};
 use session::overload::Level;
 use state::{DropReason, Resource, flow_of_queue};
 
+pub use self::certificates::of_credentials;
 use super::alarm_catalog;
 use super::track::Track;
 use super::vitals::Totals;
-use crate::expiries::Expiry;
 use crate::live::{Alarm, Severity};
 use crate::queues::QueueInfo;
-use crate::routes::expiries::{self, API_KEY, CLIENT_CA, CRL};
 use crate::routes::queues::{is_nearly_full, usage_ratio};
 use crate::routes::sites::SiteSurvey;
 
@@ -25,8 +26,6 @@ const DISK_LOW: u64 = 16;
 const MEMORY_HIGH: f64 = 0.85;
 const CONNECTIONS_HIGH: f64 = 0.9;
 const BACKLOG_HIGH: f64 = 0.8;
-/// API keys that are reported by name.
-const KEYS_MAX: usize = 20;
 /// A node counts as cut off after this time without a lease, milliseconds.
 const CUT_OFF_MS: u64 = 1_500;
 /// Messages may wait so long for the target of a flow, milliseconds.
@@ -107,7 +106,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(access_to_cluster(node, member));
     alarms.extend(clock(node));
     alarms.extend(timestamps(member));
-    alarms.extend(certificates(node));
+    alarms.extend(certificates::of_node(node));
     alarms.extend(flows(node));
     alarms.extend(tenants(member));
     alarms.extend(archive(node));
@@ -325,58 +324,6 @@ fn timestamps(member: &Member) -> Option<Alarm> {
     let text = format!("stream timestamps are {} ahead of the date, which was set back", lasting(ahead_s));
     let help = "replay streams by offset, not by time, until the date catches up or every stream is empty";
     (ahead_s > 0).then(|| warning("timestamps_ahead", text, help).at(ahead_s as f64))
-}
-
-fn certificates(node: &Node) -> impl Iterator<Item = Alarm> {
-    let failures = node.acceptors().iter().filter_map(|acceptor| acceptor.failure()).map(|failure| {
-        let text = format!("{} cannot load its changed TLS files: {failure}", node.info().name);
-        let help = "the previous files stay in use only until the node restarts: fix the new ones";
-        warning("certificate_refused", text, help).about(failure.section)
-    });
-    expiries::of_files(node).into_iter().filter_map(|file| expiry(&file, expiries::now_s())).chain(failures)
-}
-
-pub fn of_keys(member: &Member) -> impl Iterator<Item = Alarm> {
-    expiries::of_keys(member).into_iter().filter_map(|key| expiry(&key, expiries::now_s())).take(KEYS_MAX)
-}
-
-fn expiry(
-    Expiry { expires_at_s, alarm_at_s, kind, source, name, nodes }: &Expiry,
-    now_s: i64,
-) -> Option<Alarm> {
-    if now_s < *alarm_at_s {
-        return None;
-    }
-    let left_s = expires_at_s - now_s;
-    let ends = if left_s > 0 {
-        format!("expires in {}", lasting(left_s.unsigned_abs()))
-    } else {
-        "has expired".to_owned()
-    };
-    let subject = source.rsplit_once('.').map_or(name.as_str(), |(section, _)| section);
-    let text = |noun: &str| format!("the {subject} {noun} on {} {ends}: {name}", nodes.join(", "));
-    let help = "replace the file: the node reloads it automatically, without dropping connections";
-    let alarm = match (kind.as_str(), left_s > 0) {
-        (API_KEY, _) => warning(
-            "api_key_expires",
-            format!("API key {name} {ends}"),
-            "create a new key for its users, then remove this one",
-        ),
-        (CLIENT_CA, _) => warning(
-            "ca_expires",
-            text("client CA"),
-            "add a new CA to the file, reissue the client certificates, then remove the old CA",
-        ),
-        (CRL, true) => warning("crl_expires", text("revocation list"), help),
-        (CRL, false) => critical(
-            "crl_expired",
-            text("revocation list"),
-            "all clients of this CA are refused until you replace the file",
-        ),
-        (_, true) => warning("certificate_expires", text("certificate"), help),
-        (_, false) => critical("certificate_expired", text("certificate"), help),
-    };
-    Some(alarm.about(subject).at(left_s as f64))
 }
 
 /// Targets and errors are private: this has none of them.

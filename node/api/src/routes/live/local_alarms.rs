@@ -49,7 +49,7 @@ impl LocalAlarms {
                 .collect();
             let has_leader = member.raft.leadership().present_leader().is_some() && !is_cut_off(&member);
             all.extend(alarms::of_cluster(&standings, has_leader));
-            all.extend(alarms::of_keys(&member));
+            all.extend(alarms::of_credentials(node, &member));
             all.extend(alarms::of_sites(&sites.latest()));
             all.extend(env::blocking(move || alarms::of_queues(&queues::all(&member))).await);
         }

@@ -194,7 +194,7 @@ async fn look(
     }
     let of_queues = member.clone();
     let mut alarms = env::blocking(move || alarms::of_queues(&super::queues::all(&of_queues))).await;
-    alarms.extend(alarms::of_keys(member));
+    alarms.extend(alarms::of_credentials(node, member));
     alarms.extend(alarms::of_sites(&sites.latest()));
     let status = member.raft.status();
     tracks.retain(|node, _| status.members().any(|member| member.node == *node));

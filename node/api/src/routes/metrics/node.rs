@@ -5,8 +5,10 @@ use std::fs;
 
 use accounting::{Category, Class, MemoryUsage};
 use auth::Count;
+use net::HandshakeFailure;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
+use server::client_certificates::PERIOD_DAYS;
 use server::resident_bytes;
 use server::{LoginCaches, Node};
 use session::overload::Level;
@@ -98,6 +100,39 @@ for expiry in expiries::of_files(node).into_iter().chain(keys) {
 }
 for (kind, count) in counts { to.set_of([kind.as_str()], count); }
 }).by(&["kind"]),
+    Entry::gauge(
+        "rookery_tls_client_certificates",
+        "Devices in the whole cluster, by the state of their last certificate: valid, due (for renewal) or expired",
+        |node, to| {
+            let summary = node.client_certificates().summary();
+            to.set_of(["valid"], summary.total - summary.due - summary.expired);
+            to.set_of(["due"], summary.due);
+            to.set_of(["expired"], summary.expired);
+        },
+    )
+    .by(&["state"]),
+    Entry::gauge(
+        "rookery_tls_client_certificates_expiring",
+        "Devices in the whole cluster whose last certificate is still valid and expires within this many days",
+        |node, to| {
+            for (days, count) in PERIOD_DAYS.into_iter().zip(node.client_certificates().summary().within) {
+                to.set_of([days.to_string().as_str()], count);
+            }
+        },
+    )
+    .by(&["within_days"]),
+    Entry::gauge(
+        "rookery_tls_client_certificates_truncated",
+        "1 if the table of client certificates was full, so that their counts are lower bounds",
+        |node, to| to.set(node.client_certificates().summary().truncated_from_s.is_some()),
+    ),
+    Entry::counter("rookery_tls_handshake_failures_total", "Failed TLS handshakes of MQTT clients", |node, to| {
+        for cause in HandshakeFailure::ALL {
+            let counts = node.acceptors().iter().map(|acceptor| acceptor.handshakes().total_failures(cause));
+            to.set_of([cause.name()], counts.sum::<u64>());
+        }
+    })
+    .by(&["cause"]),
     Entry::gauge(
         "rookery_overload_level",
         "Overload level. 0: normal; 1: shrinking windows; 2: accepts paused; 3: refusing clients",
