@@ -42,6 +42,10 @@ pub(super) fn authority(name: &str, by: Option<&Authority>) -> Authority {
 
 /// The revocation list of `of`; `until`: the year of its next update.
 pub(super) fn list(of: &Authority, revoked: &[u64], until: i32) -> String {
+    numbered_list(of, revoked, until, 1)
+}
+
+fn numbered_list(of: &Authority, revoked: &[u64], until: i32, number: u64) -> String {
     let revoked = revoked.iter().map(|serial| RevokedCertParams {
         serial_number: SerialNumber::from(*serial),
         revocation_time: date_time_ymd(2020, 1, 1),
@@ -51,7 +55,7 @@ pub(super) fn list(of: &Authority, revoked: &[u64], until: i32) -> String {
     let params = CertificateRevocationListParams {
         this_update: date_time_ymd(2019, 1, 1),
         next_update: date_time_ymd(until, 1, 1),
-        crl_number: SerialNumber::from(1),
+        crl_number: SerialNumber::from(number),
         issuing_distribution_point: None,
         revoked_certs: revoked.collect(),
         key_identifier_method: KeyIdMethod::Sha256,
@@ -195,6 +199,43 @@ fn every_certificate_of_a_chain_needs_a_current_revocation_list() {
             (outcome, _) => panic!("{what}: {:?}", outcome.map(drop)),
         }
     }
+}
+
+#[test]
+fn the_latest_list_of_a_ca_applies_wherever_it_is_in_the_file() {
+    let root = authority("root", None);
+    let latest = numbered_list(&root, &[LOST], 2100, 2);
+    for until in [2021, 2100] {
+        let superseded = list(&root, &[], until);
+        for lists in [format!("{superseded}{latest}"), format!("{latest}{superseded}")] {
+            let asking = asking(&root, Some(&lists));
+            asking.connect(client(DEVICE, &root, &[])).expect("not revoked");
+            let error = asking.connect(client(LOST, &root, &[])).map(drop).expect_err("revoked");
+            assert!(error.to_string().contains("Revoked"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn cas_that_share_a_name_each_use_their_own_list() {
+    let old = authority("root", None);
+    let new = authority("root", None);
+    let old_list = list(&old, &[LOST], 2100);
+    let new_list = list(&new, &[DEVICE], 2100);
+    let asking = asking(&old, Some(&old_list));
+    write(asking.dir.path(), "ca", &(old.pem() + &new.pem()));
+    for lists in [format!("{old_list}{new_list}"), format!("{new_list}{old_list}")] {
+        write(asking.dir.path(), "crl", &lists);
+        asking.acceptor.reload().expect("each CA has its list");
+        for (ca, valid, revoked) in [(&old, DEVICE, LOST), (&new, LOST, DEVICE)] {
+            asking.connect(client(valid, ca, &[])).expect("only the other CA revokes this serial number");
+            let error = asking.connect(client(revoked, ca, &[])).map(drop).expect_err("revoked");
+            assert!(error.to_string().contains("Revoked"), "{error}");
+        }
+        asking.connect(client(DEVICE, &authority("root", None), &[])).map(drop).expect_err("not trusted");
+    }
+    write(asking.dir.path(), "crl", &new_list);
+    assert_eq!(asking.acceptor.reload().expect_err("the old CA has lost its list").key, "crl_file");
 }
 
 #[test]

@@ -15,6 +15,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use zeroize::Zeroizing;
 
 use super::inventory::Inventory;
+use super::revocation::{AnyListSet, RevocationLists};
 
 /// The server's certificate and key, and the authorities that it trusts. All files are PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,7 +174,8 @@ impl TlsFiles {
             .as_deref()
             .map(|path| self.read("crl_file", path, pem::revocation_lists))
             .transpose()?;
-        inventory.add_trust(&cas, lists.as_deref().unwrap_or_default());
+        let lists = lists.map(|lists| RevocationLists::new(lists, &cas)).unwrap_or_default();
+        inventory.add_trust(&cas, &lists.all());
         for certificate in cas {
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
@@ -181,12 +183,11 @@ impl TlsFiles {
         if !self.require_client_cert {
             builder = builder.allow_unauthenticated();
         }
-        if let Some(lists) = lists {
-            // Every certificate of a client's chain must be known not to be revoked. One whose authority has
-            // no list here, or an outdated one, is refused.
-            builder = builder.with_crls(lists).enforce_revocation_expiration();
-        }
-        builder.build().map(Some).map_err(|error| match (&error, &self.crl_file) {
+        // With lists, every certificate of a client's chain must be known not to be revoked. One whose authority has
+        // no list here, or an outdated one, is refused.
+        let build = |set: Vec<_>| builder.clone().with_crls(set).enforce_revocation_expiration().build();
+        let verifiers = lists.unambiguous_sets().into_iter().map(build).collect::<Result<Vec<_>, _>>();
+        verifiers.map(|all| Some(AnyListSet::combine(all))).map_err(|error| match (&error, &self.crl_file) {
             (VerifierBuilderError::InvalidCrl(why), Some(crl_file)) => self.error(
                 "crl_file",
                 format!("{} contains an invalid revocation list: {why:?}", crl_file.display()),

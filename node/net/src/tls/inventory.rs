@@ -93,6 +93,16 @@ impl Inventory {
         for ca in &cas {
             let is_covered = lists.is_empty() || lists.iter().any(|list| list.issuer() == ca.subject());
             self.traits.push(("crl_file", format!("the list of {} is missing", ca.subject()), is_covered));
+            // The list with its name may be that of another CA, which has the same name.
+            let has_own = lists.is_empty()
+                || lists.iter().any(|list| {
+                    list.issuer() == ca.subject()
+                        && list.verify_signature(ca.public_key())
+                            != Err(X509Error::SignatureVerificationError)
+                });
+            let key = &ca.public_key().subject_public_key.data;
+            let error = format!("the list of {} (key {:08x}) is missing", ca.subject(), crc32c::crc32c(key));
+            self.traits.push(("crl_file", error, has_own));
         }
         let revoked = lists.iter().flat_map(|list| {
             list.iter_revoked_certificates().map(|entry| certificate_id(list.issuer(), entry.raw_serial()))

@@ -8,6 +8,7 @@ mod handshake_log;
 pub mod hello;
 mod inventory;
 mod rejected;
+mod revocation;
 mod session;
 mod sighting;
 mod summary;
