@@ -386,9 +386,17 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
 
 /// Tries the commands that need no cluster.
 fn alone(folder: &Path, operator: &mut Operator) {
-    for (verb, more) in
-        [("init", "localhost"), ("node", "n4 --name n4"), ("device", "d"), ("renew", "d"), ("ls", "")]
-    {
+    for (verb, more) in [
+        ("init", "localhost"),
+        ("node", "n4 --name n4"),
+        ("device", "d"),
+        ("renew", "d"),
+        ("confirm", "d"),
+        ("revoke", "d"),
+        ("crl", ""),
+        ("rotate-ca", ""),
+        ("ls", ""),
+    ] {
         operator.run(&format!("tls {verb}"), &format!("{more} --dir {}/pki", folder.display()), "");
     }
     operator.run("tls status", "", "");

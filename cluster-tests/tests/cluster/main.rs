@@ -137,6 +137,7 @@ mod tls;
 mod tls_abuse;
 mod tls_authority;
 mod tls_expiry;
+mod tls_ledger;
 mod tls_only;
 mod tls_reload;
 mod tls_resumption;

@@ -9,7 +9,7 @@ use cluster_tests::cluster::{Cluster, binary};
 
 /// Runs `rookery` or `openssl`, and returns all that it prints.
 #[track_caller]
-fn run(dir: &Path, line: &str, code: i32) -> String {
+pub fn run(dir: &Path, line: &str, code: i32) -> String {
     let (program, args) = line.split_once(' ').expect("arguments");
     let program = if program == "rookery" { binary() } else { program.into() };
     let output = Command::new(program).args(args.split(' ')).current_dir(dir).output().expect("it starts");

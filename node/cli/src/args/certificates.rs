@@ -21,6 +21,65 @@ pub struct IssueArgs {
     pub rsa: bool,
 }
 
+#[derive(Debug, Args)]
+pub struct DeviceArgs {
+    /// The Common Names, which serve as usernames.
+    #[arg(required = true, value_name = "NAME")]
+    pub names: Vec<String>,
+    /// The subject's Organization, which can assign a tenant.
+    #[arg(long)]
+    pub organization: Option<String>,
+    /// Sign this certificate signing request (CSR) instead of generating a key; - reads stdin. Only its public key is used.
+    #[arg(long, value_name = "FILE", conflicts_with = "rsa")]
+    pub csr: Option<PathBuf>,
+    /// Replace the device's existing files. Its earlier certificates stay valid until they are revoked.
+    #[arg(long)]
+    pub replace: bool,
+    #[command(flatten)]
+    pub issue: IssueArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RevokeArgs {
+    /// Revoke every certificate of these devices, by file name or Common Name.
+    #[arg(value_name = "NAME", required_unless_present = "serials")]
+    pub names: Vec<String>,
+    /// Keep the certificate in NAME.pem, and revoke the others. Its delivery must be confirmed.
+    #[arg(long, conflicts_with = "serials")]
+    pub superseded: bool,
+    /// Revoke the certificate with this serial number. Repeatable.
+    #[arg(long = "serial", value_name = "HEX")]
+    pub serials: Vec<String>,
+    /// Accept a serial number that is not in the ledger.
+    #[arg(long, requires = "serials")]
+    pub force: bool,
+    /// The directory of ca.pem, ca.key and the issued files.
+    #[arg(long, default_value = ".")]
+    pub dir: PathBuf,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct RotateArgs {
+    /// Retire the previous CA, and reissue the server certificates under the new one.
+    #[arg(long)]
+    pub finish: bool,
+    /// Finish even if that locks out devices.
+    #[arg(long, requires = "finish")]
+    pub force: bool,
+    /// How long the new CA is valid.
+    #[arg(long = "ca-for", value_name = "TIME", value_parser = duration_with_unit, default_value = "3650d", conflicts_with = "finish")]
+    pub ca_validity: Duration,
+    /// The directory of ca.pem, ca.key and the issued files.
+    #[arg(long, default_value = ".")]
+    pub dir: PathBuf,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum TlsCommand {
     /// Create a private CA, and a certificate that all nodes share.
@@ -50,22 +109,16 @@ pub enum TlsCommand {
         #[command(flatten)]
         issue: IssueArgs,
     },
-    /// Issue client certificates, as NAME.pem and NAME.key.
-    #[command(after_long_help = "Example:\n  rookery tls device sensor-1 sensor-2")]
-    Device {
-        /// The Common Names, which serve as usernames.
-        #[arg(required = true, value_name = "NAME")]
-        names: Vec<String>,
-        /// The subject's Organization, which can assign a tenant.
-        #[arg(long)]
-        organization: Option<String>,
-        #[command(flatten)]
-        issue: IssueArgs,
-    },
-    /// Renew certificates, keeping their keys and names.
+    /// Issue client certificates, as NAME.pem and NAME.key, or sign a device's CSR.
+    #[command(
+        after_long_help = "Examples:\n  rookery tls device sensor-1 sensor-2\n  rookery tls device meter-7 --csr meter-7.csr"
+    )]
+    Device(DeviceArgs),
+    /// Renew certificates, keeping their keys and names, and refresh the CRL.
     #[command(after_long_help = "Examples:\n  rookery tls renew\n  rookery tls renew server --for 90d")]
     Renew {
-        /// Renew NAME.pem now. Without a name: all certificates of the CA in the last third of their validity.
+        /// Renew NAME.pem now. Without a name: all certificates of the CA in the last third of their validity,
+        /// and during a CA rotation all device certificates of the previous CA.
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// The directory of ca.pem, ca.key and the issued files.
@@ -75,11 +128,52 @@ pub enum TlsCommand {
         #[arg(long = "for", value_name = "TIME", value_parser = duration_with_unit)]
         validity: Option<Duration>,
     },
+    /// Record that devices have received their renewed certificates.
+    #[command(after_long_help = "Example:\n  rookery tls confirm sensor-1 sensor-2")]
+    Confirm {
+        /// The devices that now have their NAME.pem.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// The directory of ca.pem, ca.key and the issued files.
+        #[arg(long, default_value = ".")]
+        dir: PathBuf,
+    },
+    /// Revoke all certificates of a device, and write the revocation list crl.pem.
+    ///
+    /// Install crl.pem as crl_file on every node, and then close established connections with `rookery clients kick`.
+    #[command(after_long_help = "Example:\n  rookery tls revoke sensor-1")]
+    Revoke(RevokeArgs),
+    /// Create or refresh the certificate revocation list (CRL), crl.pem.
+    ///
+    /// It includes the entries of the CA's other CRLs in the directory. From then on, `rookery tls renew` refreshes it.
+    Crl {
+        /// The directory of ca.pem, ca.key and the issued files.
+        #[arg(long, default_value = ".")]
+        dir: PathBuf,
+        /// How long this and later CRLs are valid. Defaults to the previous validity, at first 365d.
+        #[arg(long = "for", value_name = "TIME", value_parser = duration_with_unit)]
+        validity: Option<Duration>,
+    },
+    /// Replace the CA of servers and devices, in two steps.
+    ///
+    /// The first step adds a new CA to ca.pem and crl.pem. Install both on the nodes, run `rookery tls renew`, and deliver
+    /// each certificate with ca.pem. Then retire the previous CA with --finish. For the CA that nodes use among
+    /// themselves, see `rookery cluster rotate-ca`.
+    #[command(after_long_help = "Examples:\n  rookery tls rotate-ca\n  rookery tls rotate-ca --finish")]
+    RotateCa(RotateArgs),
     /// List the certificates in a directory, the first to expire first.
+    ///
+    /// A renewed device is listed with its earlier certificate until `rookery tls confirm`.
     Ls {
+        /// List only NAME.pem. With --all, NAME may also be a Common Name or a serial number.
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
         /// The directory.
         #[arg(long, default_value = ".")]
         dir: PathBuf,
+        /// List every certificate in the ledger, including replaced and deleted ones.
+        #[arg(long)]
+        all: bool,
     },
     /// Show when the certificates, revocation lists and API keys of a running cluster expire.
     ///

@@ -44,7 +44,7 @@ pub use backup::{BackupArgs, BackupCommand, CopyArgs};
 pub use bench::{BenchArgs, Work};
 pub use bridge_add::BridgeArgs;
 pub use bridges::BridgeCommand;
-pub use certificates::{IssueArgs, TlsCommand};
+pub use certificates::{DeviceArgs, IssueArgs, RevokeArgs, RotateArgs, TlsCommand};
 pub use chart::ChartCommand;
 pub use clients::{
     ClientFilterArgs, ClientsCommand, ListenersCommand, SessionKind, SessionState, SubsCommand, TopicArgs,
@@ -152,7 +152,7 @@ pub enum Command {
     /// Manage API keys for the HTTP API and the CLI.
     #[command(subcommand)]
     Apikey(ApiKeyCommand),
-    /// Issue and renew certificates with a private CA, and show what expires.
+    /// Issue, renew and revoke certificates with a private CA, and show what expires.
     #[command(subcommand)]
     Tls(TlsCommand),
     /// Send messages and events to databases, services and other brokers.

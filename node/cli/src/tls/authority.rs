@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, RsaKeySize, SubjectPublicKeyInfo,
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationListParams, CustomExtension,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    PublicKeyData, RevokedCertParams, RsaKeySize, SubjectPublicKeyInfo,
 };
+use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
 use util::env;
+use x509_parser::error::X509Error;
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
-use super::usage;
+use super::files::usage;
 use crate::exit::{Exit, Failure};
 use crate::out;
 
@@ -19,6 +23,9 @@ use crate::out;
 const BACKDATE: Duration = Duration::from_secs(3_600);
 const VALIDITY_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
 const NAME_MAX_CHARS: usize = 64;
+/// A serial number is this byte, which keeps it positive, and 16 random ones.
+const SERIAL_PREFIX: u8 = 0x40;
+const SERIAL_BYTES: usize = 17;
 
 impl From<rcgen::Error> for Failure {
     fn from(error: rcgen::Error) -> Self {
@@ -28,6 +35,36 @@ impl From<rcgen::Error> for Failure {
 
 fn now() -> OffsetDateTime {
     OffsetDateTime::UNIX_EPOCH + Duration::from_secs(env::wall_ms() / 1_000)
+}
+
+pub fn now_s() -> i64 {
+    now().unix_timestamp()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
+}
+
+/// A serial number as OpenSSL prints it.
+pub fn serial_hex(serial: &[u8]) -> String {
+    let padding = serial.iter().take_while(|byte| **byte == 0).count();
+    hex(&serial[padding.min(serial.len().saturating_sub(1))..])
+}
+
+/// SHA-256, truncated to 128 bits.
+pub fn fingerprint(bytes: &[u8]) -> String {
+    hex(&digest(&SHA256, bytes).as_ref()[..16])
+}
+
+pub fn key_fingerprint(certificate: &X509Certificate<'_>) -> String {
+    fingerprint(&certificate.public_key().subject_public_key.data)
+}
+
+/// When a certificate was signed. `None` if another tool signed it, which may have backdated it by any amount.
+pub fn issued_at_s(certificate: &X509Certificate<'_>) -> Option<i64> {
+    let serial = certificate.raw_serial();
+    let is_ours = serial.len() == SERIAL_BYTES && serial[0] == SERIAL_PREFIX;
+    is_ours.then(|| (certificate.validity().not_before.to_datetime() + BACKDATE).unix_timestamp())
 }
 
 /// How long a certificate was issued for.
@@ -45,12 +82,17 @@ pub fn new_key(rsa: Option<RsaKeySize>) -> Result<KeyPair, Failure> {
     Ok(rsa.map_or_else(KeyPair::generate, |size| KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size))?)
 }
 
-fn template(validity: Duration) -> Result<CertificateParams, Failure> {
+fn check_validity(validity: Duration) -> Result<(), Failure> {
     if !(Duration::from_secs(1)..=VALIDITY_MAX).contains(&validity) {
         return Err(usage("the validity must be between 1s and 100 years, such as 365d"));
     }
+    Ok(())
+}
+
+fn template(validity: Duration) -> Result<CertificateParams, Failure> {
+    check_validity(validity)?;
     // rcgen would derive the serial number from the key, which a renewal keeps.
-    let mut serial = vec![0x40; 17];
+    let mut serial = vec![SERIAL_PREFIX; SERIAL_BYTES];
     aws_lc_rs::rand::fill(&mut serial[1..])
         .map_err(|_| Failure::new(Exit::Error, "the system random number generator failed"))?;
     let mut params = CertificateParams::default();
@@ -100,14 +142,47 @@ pub fn device(
     Ok(params)
 }
 
+pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Failure> {
+    let (_, certificate) =
+        X509Certificate::from_der(der).map_err(|error| usage(format!("invalid certificate: {error}")))?;
+    Ok(certificate)
+}
+
+/// The public half of a CA.
+#[derive(Clone)]
+pub struct Ca {
+    /// The fingerprint of its public key, which survives a reissue of its certificate.
+    pub id: String,
+    pub der: CertificateDer<'static>,
+}
+
+impl Ca {
+    pub fn new(certificate: &X509Certificate<'_>) -> Self {
+        Self { id: key_fingerprint(certificate), der: certificate.as_raw().to_vec().into() }
+    }
+
+    pub fn has_signed(&self, certificate: &X509Certificate<'_>) -> bool {
+        parse(&self.der).is_ok_and(|ca| certificate.verify_signature(Some(ca.public_key())).is_ok())
+    }
+
+    /// A list whose signature algorithm is unsupported counts too: to ignore it would undo its revocations.
+    pub fn has_signed_list(&self, list: &CertificateRevocationList<'_>) -> bool {
+        parse(&self.der).is_ok_and(|ca| {
+            list.issuer() == ca.subject()
+                && list.verify_signature(ca.public_key()) != Err(X509Error::SignatureVerificationError)
+        })
+    }
+}
+
 pub struct Authority {
+    pub ca: Ca,
     issuer: Issuer<'static, KeyPair>,
+    key_id: KeyIdMethod,
     expires: OffsetDateTime,
 }
 
 impl Authority {
-    /// Returns the CA, and its certificate as PEM.
-    pub fn create(key: KeyPair, validity: Duration) -> Result<(Self, String), Failure> {
+    pub fn create(key: KeyPair, validity: Duration) -> Result<Self, Failure> {
         let mut params = template(validity)?;
         // A device may trust two of them during a migration, and some stacks look up only the first of a name.
         params
@@ -115,17 +190,14 @@ impl Authority {
             .push(DnType::CommonName, format!("Rookery CA {:08x}", env::random_below(1 << 32)));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pem = params.self_signed(&key)?.pem();
-        Ok((Self { expires: params.not_after, issuer: Issuer::new(params, key) }, pem))
+        let certificate = params.self_signed(&key)?;
+        Self::open(&parse(certificate.der())?, key)
     }
 
     pub fn open(certificate: &X509Certificate<'_>, key: KeyPair) -> Result<Self, Failure> {
         let expires = certificate.validity().not_after.to_datetime();
         if !certificate.is_ca() || certificate.public_key().subject_public_key.as_ref() != key.der_bytes() {
             return Err(usage("ca.pem is not the CA certificate of ca.key: restore the matching files"));
-        }
-        if expires <= now() {
-            return Err(usage("the CA has expired: run `rookery tls init` in a new directory"));
         }
         let issuer = Issuer::from_ca_cert_der(&certificate.as_raw().into(), key)?;
         // rcgen keeps one attribute of each type, and verifiers compare the names byte by byte.
@@ -143,15 +215,39 @@ impl Authority {
         if certificate.subject() != certificate.issuer() {
             out::say("warning: ca.pem is an intermediate: append it to each new certificate");
         }
-        Ok(Self { issuer, expires })
+        let key_id = certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(KeyIdMethod::PreSpecified(id.0.to_vec())),
+            _ => None,
+        });
+        Ok(Self { ca: Ca::new(certificate), issuer, key_id: key_id.unwrap_or(KeyIdMethod::Sha256), expires })
+    }
+
+    pub fn expires_at_s(&self) -> i64 {
+        self.expires.unix_timestamp()
+    }
+
+    /// An expired CA issues no certificates, but can still be rotated and sign CRLs.
+    pub fn ensure_unexpired(&self) -> Result<(), Failure> {
+        if self.expires <= now() {
+            return Err(usage("the CA has expired: replace it with `rookery tls rotate-ca`"));
+        }
+        Ok(())
+    }
+
+    pub fn is_rsa(&self) -> bool {
+        self.key().algorithm() == &rcgen::PKCS_RSA_SHA256
     }
 
     pub fn key(&self) -> &KeyPair {
         self.issuer.key()
     }
 
-    /// Returns PEM.
-    pub fn sign(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, Failure> {
+    pub fn sign(
+        &self,
+        mut params: CertificateParams,
+        key: &impl PublicKeyData,
+    ) -> Result<Certificate, Failure> {
+        self.ensure_unexpired()?;
         if params.not_after > self.expires {
             out::say(&format!(
                 "warning: the CA expires on {}, and the certificate with it",
@@ -159,11 +255,35 @@ impl Authority {
             ));
             params.not_after = self.expires;
         }
-        Ok(params.signed_by(key, &self.issuer)?.pem())
+        Ok(params.signed_by(key, &self.issuer)?)
+    }
+
+    /// Returns PEM. `number` is big-endian.
+    pub fn sign_crl(
+        &self,
+        revoked_certs: Vec<RevokedCertParams>,
+        number: Vec<u8>,
+        validity: Duration,
+    ) -> Result<String, Failure> {
+        check_validity(validity)?;
+        let params = CertificateRevocationListParams {
+            this_update: now(),
+            next_update: now() + validity,
+            crl_number: number.into(),
+            issuing_distribution_point: None,
+            revoked_certs,
+            key_identifier_method: self.key_id.clone(),
+        };
+        params.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(|error| match error {
+            rcgen::Error::IssuerNotCrlSigner => usage(
+                "the keyUsage of ca.pem lacks cRLSign: reissue the CA certificate with it, or ban the device's user",
+            ),
+            other => Failure::new(Exit::Error, format!("cannot sign the CRL: {other}")),
+        })
     }
 
     /// Signs the same subject, key and extensions again. The private key may stay on its device.
-    pub fn renew(&self, old: &X509Certificate<'_>, validity: Duration) -> Result<String, Failure> {
+    pub fn renew(&self, old: &X509Certificate<'_>, validity: Duration) -> Result<Certificate, Failure> {
         let unsupported =
             || usage("it has a name or an extension that cannot be copied: issue a new certificate");
         let mut params = template(validity)?;
