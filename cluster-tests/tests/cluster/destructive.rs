@@ -18,7 +18,7 @@ use crate::cli::at_a_terminal;
 use crate::site_list::REPORT;
 
 const SOON: Duration = Duration::from_secs(20);
-const ROLES: [&str; 5] = ["viewer", "publisher", "groups", "operator", "admin"];
+const ROLES: [&str; 6] = ["viewer", "reviewer", "publisher", "groups", "operator", "admin"];
 const ADMIN: &[&str] = &["admin"];
 const OPERATOR: &[&str] = &["operator", "admin"];
 const GROUPS: &[&str] = &["groups", "operator", "admin"];
@@ -155,7 +155,8 @@ const CASES: &[Case] = &[
 /// Commands that discard no stored messages, besides every `ls` and `show`.
 #[rustfmt::skip]
 const HARMLESS_COMMANDS: &[&str] = &[
-    "tls init", "tls node", "tls device", "tls renew", "tls status", "events", "alarms",
+    "tls init", "tls node", "tls device", "tls renew", "tls status", "tls confirm", "tls crl", "tls revoke",
+    "tls rotate-ca", "events", "alarms",
     "dev", "serve", "cluster init", "cluster token", "cluster join", "cluster status", "cluster members",
     "cluster rotate-ca", "cluster transfer-leader", "node ready", "node drain", "node undrain", "clients queue",
     "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users rm", "users presence",
@@ -168,7 +169,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "archive status", "archive readiness", "archive restore", "export",
 ];
 
-/// Commands that never prompt, and refuse to discard messages without an option. `definitions` and `backup_copy` test that.
+/// Commands that refuse to discard messages without an option, and do not ask. `definitions` and `backup_copy` test that.
 const REFUSING_COMMANDS: &[&str] = &["apply", "backup copy"];
 
 /// Routes that discard no stored messages, besides every GET.
@@ -179,7 +180,7 @@ const HARMLESS_ROUTES: &[&str] = &[
     "redriveDeadLetter", "pauseFlow", "resumeFlow", "testFlow", "startTrace", "stopTrace", "removeTrace", "setUser",
     "addUsers", "removeUser", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
     "startRebalance", "stopRebalance", "addTenant", "setTenant", "setUserQuotas", "setSchema", "removeSchema",
-    "getSsoTokens", "copyFromBackup",
+    "getSsoTokens", "copyFromBackup", "compareFlow", "acquireApplyLock", "renewApplyLock", "releaseApplyLock",
 ];
 
 /// A node with a key for each role.

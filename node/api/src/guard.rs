@@ -29,7 +29,7 @@ use super::error::ApiError;
 use super::fence::{self, Consistency};
 use super::members::member_of;
 use super::token::{AdminToken, TOKEN_NAME};
-use super::{floor, loading, mqtt, origin, page, routes};
+use super::{floor, loading, mqtt, origin, page, review, routes};
 
 const METRICS: &str = "/metrics";
 const API: &str = "/api/v1/";
@@ -286,7 +286,10 @@ impl Guard {
             return Err(ApiError::new(ErrorKind::Unauthenticated, WRONG_KEY));
         };
         let (name, holder) = (admission.key().or(admission.user()).unwrap_or_default(), admission.holder());
-        if let Some(role) = admission.role().filter(|role| !asks_who && !role.includes(needed)) {
+        let route = routes::of_request(request);
+        let suffices =
+            |role: Role| role.includes(needed) || route.is_some_and(|route| review::admits(role, route));
+        if let Some(role) = admission.role().filter(|role| !asks_who && !suffices(*role)) {
             let message = format!("the role {needed} is required, but the {holder} has the role {role}");
             self.refusals.note_request(self.node.events(), from.ip(), Some(name), path, &message);
             return Err(forbidden(message));

@@ -22,6 +22,7 @@ mod origin;
 mod page;
 mod reply;
 mod request;
+mod review;
 mod route;
 mod routes;
 mod run;

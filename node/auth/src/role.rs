@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use util::settings::Unexpected;
 
-/// `admin` includes `operator`, which includes all other roles.
+/// `admin` includes `operator`, which includes all other roles except `reviewer`.
 // Stored by index: new variants go to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -22,17 +22,20 @@ pub enum Role {
     Publisher,
     /// Can only manage user groups.
     Groups,
+    /// Can only read definitions, without their secrets, to plan an apply.
+    Reviewer,
 }
 
 impl Role {
-    const ALL: [Self; 5] = [Self::Viewer, Self::Operator, Self::Admin, Self::Publisher, Self::Groups];
+    const ALL: [Self; 6] =
+        [Self::Viewer, Self::Operator, Self::Admin, Self::Publisher, Self::Groups, Self::Reviewer];
 
     /// Whether it allows everything that `other` does.
     pub fn includes(self, other: Self) -> bool {
         match self {
             Self::Admin => true,
-            Self::Operator => other != Self::Admin,
-            Self::Viewer | Self::Publisher | Self::Groups => self == other,
+            Self::Operator => !matches!(other, Self::Admin | Self::Reviewer),
+            Self::Viewer | Self::Publisher | Self::Groups | Self::Reviewer => self == other,
         }
     }
 
@@ -48,6 +51,7 @@ impl Role {
             Self::Admin => "admin",
             Self::Publisher => "publisher",
             Self::Groups => "groups",
+            Self::Reviewer => "reviewer",
         }
     }
 }
@@ -63,6 +67,6 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, Unexpected> {
         let role = Self::ALL.into_iter().find(|role| role.name() == text);
-        role.ok_or_else(|| Unexpected::text("viewer, operator, admin, publisher or groups", text))
+        role.ok_or_else(|| Unexpected::text("viewer, operator, admin, publisher, groups or reviewer", text))
     }
 }

@@ -113,6 +113,7 @@ pub use cluster::pressure::Pressure;
 pub use cluster::rebalance::distribution::{Distribution, NodeShare};
 pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions, ShedOrder};
 pub use cluster::runs::{RunId, RunPosition};
+pub use cluster::settings::apply_locks::{APPLY_LOCK_TTL_MS, LockAction};
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;

@@ -24,6 +24,11 @@ pub struct FirstUserImpact {
     pub unanswered: Vec<String>,
 }
 
+/// An all-zero Argon2id digest, so logging in would take a preimage. It is stored in clusters and identifies their
+/// locked users: never change it.
+pub const LOCKED_HASH: &str =
+    "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
 /// A user, without secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserInfo {
@@ -35,6 +40,9 @@ pub struct UserInfo {
     /// Iterations of the stored SCRAM verifier; `null`: there is none.
     #[serde(default)]
     pub scram_iterations: Option<u32>,
+    /// Whether `rookery apply` has created the user without a password, so that it cannot log in. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub locked: bool,
     /// Seconds for which the previous password still works. Present during a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_s: Option<u64>,

@@ -15,7 +15,8 @@ Path parameters are percent-encoded: the client `a/b` is `/api/v1/clients/a%2Fb`
 Send an API key as `Authorization: Bearer KEY`, or use HTTP Basic authentication with the key's name as the username and
 the key as the password. Each endpoint requires a role: `viewer` reads non-sensitive data, `operator` also manages clients,
 messages and running nodes, and `admin` has full access. The service roles `publisher` and `groups` are limited to the
-endpoints that list them, optionally within a topic filter; `operator` includes both. Health probes and the Unix socket
+endpoints that list them, optionally within a topic filter; `operator` includes both. `reviewer` may use only the
+endpoints that `rookery apply --dry-run` reads, and gets flows without their literal secrets. Health probes and the Unix socket
 require no key. Neither do requests from the node's own machine, until the first key or token exists.
 
 With single sign-on (`api.oidc`), a JWT from the OpenID provider is accepted as a bearer token too, and requests from the

@@ -5,6 +5,7 @@ use std::future::Future;
 use axum::body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::NoContent;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde_json::json;
@@ -124,6 +125,12 @@ impl<T: JsonSchema> Output for (StatusCode, Json<T>) {
     fn describe(operation: &mut Operation<'_>) {
         operation.answers_json::<T>(200, "The probe passes");
         operation.answers_json::<T>(503, "The probe fails");
+    }
+}
+
+impl Output for NoContent {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.answers.insert("204".to_owned(), json!({ "description": "Success" }));
     }
 }
 

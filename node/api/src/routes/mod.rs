@@ -1,5 +1,6 @@
 //! The table of routes. Their handlers are in the files beside it, one per topic.
 
+mod apply_lock;
 mod archive;
 mod backup;
 mod backup_copy;
@@ -507,6 +508,11 @@ fn flows() -> Vec<Route> {
             .named("testFlow", "Dry-run a flow on sample messages")
             .fails(&[NotFound, Conflict])
             .max_body(MAX_PUBLISH_BYTES),
+        post(OPERATOR, "/api/v1/flows/{name}/compare", flows::compare)
+            .for_tenants()
+            .named("compareFlow", "Get a flow's definition, redacted where it differs from the given one")
+            .fails(&[Conflict])
+            .max_body(MAX_RULES_BYTES),
         get(OPERATOR, "/api/v1/flows.toml", flows::file::export)
             .for_tenants()
             .large()
@@ -660,6 +666,18 @@ fn api() -> Vec<Route> {
             .about_tenants()
             .named("removeApiKey", "Remove an API key")
             .fails(&[Conflict, Timeout]),
+        post(ADMIN, "/api/v1/apply-lock/{run}", apply_lock::acquire)
+            .for_tenants()
+            .named("acquireApplyLock", "Acquire the advisory lock of `rookery apply` for 10 seconds")
+            .fails(&[Conflict, Unsafe, Timeout]),
+        put(ADMIN, "/api/v1/apply-lock/{run}", apply_lock::renew)
+            .for_tenants()
+            .named("renewApplyLock", "Renew the lock, unless another run has acquired it since")
+            .fails(&[Conflict, Unsafe, Timeout]),
+        delete(ADMIN, "/api/v1/apply-lock/{run}", apply_lock::release)
+            .for_tenants()
+            .named("releaseApplyLock", "Release the lock")
+            .fails(&[Conflict, Unsafe, Timeout]),
         // The document is public, but the answer would tell strangers which release the node runs.
         get(VIEWER, "/api/v1/openapi.json", openapi::show)
             .at_any_level()

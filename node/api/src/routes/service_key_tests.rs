@@ -60,6 +60,40 @@ async fn every_other_route_is_forbidden() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reviewer_changes_nothing_and_reads_neither_messages_nor_secrets() {
+    let here = Here::serving().await;
+    let flow = json!({
+        "sql": "SELECT * FROM \"t\"",
+        "to": "http://127.0.0.1:1/hunter2?team=hunter2",
+        "with": { "header.X-Team": "hunter2", "body": "\"hunter2\"" },
+    });
+    admin(&here, "PUT", "/api/v1/flows/x", flow.clone()).await;
+    admin(&here, "PUT", "/api/v1/streams/x", json!({ "filters": ["t"] })).await;
+    admin(&here, "PUT", "/api/v1/queues/x", json!({ "filters": ["t"] })).await;
+    admin(&here, "POST", "/api/v1/publish", json!({ "topic": "t", "payload": "x", "qos": 1 })).await;
+    let reviewer = Service::new(&here, "ci", "reviewer", None).await;
+    for route in ROUTES.iter().flat_map(|(_, routes)| routes).filter(|route| route.is_versioned()) {
+        let segments = route.path.split('/').map(|it| if it.starts_with('{') { "x" } else { it });
+        let request = call(route.method.as_str(), segments.collect::<Vec<_>>().join("/"));
+        let (status, text) =
+            request.from(REMOTE).header("authorization", &reviewer.authorization).text(&here).await;
+        let is_read = route.method == "GET" || route.id == "compareFlow" || route.role.is_none();
+        assert!(is_read || status == 403, "{}: {status}", route.id);
+        assert!(!text.contains("hunter2") && !text.contains("payload"), "{}: {text}", route.id);
+    }
+
+    let compare = "/api/v1/flows/x/compare";
+    assert_eq!(reviewer.send("POST", compare, flow.clone()).await, (200, flow.clone()));
+    let mut guess = flow.clone();
+    guess["to"] = json!("http://127.0.0.1:1/other");
+    let (_, shown) = reviewer.send("POST", compare, guess).await;
+    assert_eq!((&shown["to"], &shown["with"]), (&json!("http://127.0.0.1:1/***"), &flow["with"]));
+    let (_, shown) =
+        reviewer.send("POST", compare, json!({ "sql": "", "to": "http://127.0.0.1:1/***" })).await;
+    assert_ne!(shown["to"], "http://127.0.0.1:1/***", "the mask passes for the stored value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_refused_where_it_would_not_be_enforced() {
     let here = Here::serving().await;
     for (role, topic) in

@@ -165,6 +165,10 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
             200,
             r#""results":[{"#,
         ),
+        ("compareFlow", "/api/v1/flows/hot/compare", json!({ "sql": "", "to": "" }), 200, "topic:hot/${t}"),
+        ("acquireApplyLock", "/api/v1/apply-lock/a", none.clone(), 204, ""),
+        ("renewApplyLock", "/api/v1/apply-lock/b", none.clone(), 412, "another run"),
+        ("releaseApplyLock", "/api/v1/apply-lock/a", none.clone(), 204, ""),
         ("exportFlows", "/api/v1/flows.toml", none.clone(), 200, "[hot]"),
         ("importFlows", "/api/v1/flows.toml", json!("no TOML"), 400, "line 1"),
         ("removeFlow", "/api/v1/flows/hot", none.clone(), 200, "null"),
@@ -249,8 +253,9 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
     ]
 }
 
-/// Routes that change nothing, although their method is not GET.
-const READ_ONLY: [&str; 2] = ["checkRules", "testFlow"];
+/// Routes that only compute a result, or hold the transient lock of `apply`.
+const UNAUDITED: [&str; 5] =
+    ["checkRules", "testFlow", "compareFlow", "acquireApplyLock", "releaseApplyLock"];
 
 /// Excludes refused requests, whose text is already prose.
 fn admin_events(here: &Here) -> Vec<Arc<Event>> {
@@ -277,7 +282,7 @@ async fn every_route_answers_as_the_document_says() {
         if got != status || !text.contains(part) {
             wrong.push(format!("{id}: {got} {text}"));
         }
-        let is_change = *method != Method::GET && got < 300 && !READ_ONLY.contains(&id);
+        let is_change = *method != Method::GET && got < 300 && !UNAUDITED.contains(&id);
         if is_change && admin_events(&here).len() == recorded {
             wrong.push(format!("{id} records no administrative event"));
         }

@@ -60,6 +60,10 @@ pub fn check(answer: &Parts, body: &str) {
     if let Some(Value::String(shared)) = described.get("$ref") {
         described = DOCUMENT.pointer(&shared[1..]).expect("it is there");
     }
+    if described.get("content").is_none() {
+        assert!(body.is_empty(), "{id} answers {} with a body: {body}", answer.status);
+        return;
+    }
     let kind = answer.headers[header::CONTENT_TYPE].to_str().expect("a type");
     let kind = kind.split(';').next().expect("a type");
     let content = described["content"].get(kind);

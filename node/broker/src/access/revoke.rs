@@ -58,6 +58,7 @@ impl Acl {
             | Change::SetTenantRules { .. }
             | Change::SetTenant { .. }
             | Change::SetUserQuotas { .. }
+            | Change::ApplyLock { .. }
             | Change::LiftBan { .. }
             | Change::AddApiKey { .. }
             | Change::RenewVerifier { .. }

@@ -54,7 +54,8 @@ pub enum ApiKeyCommand {
         /// The key's name, which also appears in the audit log.
         name: String,
         /// viewer: read non-private data. operator: also read messages, and manage clients, messages and running
-        /// nodes. admin: full access. publisher: publish only. groups: manage user groups only.
+        /// nodes. admin: full access. publisher: publish only. groups: manage user groups only. reviewer: run
+        /// `apply --dry-run` only.
         #[arg(long)]
         role: Role,
         /// Restrict a key with the role publisher or groups to this topic filter.

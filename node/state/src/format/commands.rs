@@ -39,6 +39,9 @@ impl Command {
         match self {
             Self::Settings(Change::SetTenant { config, .. }) => with(&self.row(), config),
             Self::Settings(Change::SetUserQuotas { quotas, .. }) => with(&self.row(), quotas),
+            Self::Settings(Change::AddApiKey { role: auth::Role::Reviewer, .. }) => {
+                Row { level: release::V0_4, ..self.row() }
+            }
             _ => self.row(),
         }
     }

@@ -504,6 +504,25 @@ pub(super) fn samples_since_0_4() -> Samples {
                 ..Publish::new(message())
             }),
         ),
+        (
+            "ApplyLock",
+            Command::Settings(Change::ApplyLock {
+                tenant: "acme".parse().ok(),
+                run: "r".into(),
+                action: crate::LockAction::Renew,
+            }),
+        ),
+        (
+            "ReviewerKey",
+            Command::Settings(Change::AddApiKey {
+                name: "ci".into(),
+                role: Role::Reviewer,
+                hash: SecretHash::of(b"secret"),
+                for_ms: None,
+                scope: None,
+                tenant: None,
+            }),
+        ),
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }

@@ -90,6 +90,7 @@ commands! {
     [21, 21] since V0_2: Settings(Change::RemoveSchema { name });
     [21, 22] since V0_3: Settings(Change::SetTenantRules { tenant, rules, expected });
     [21, 23] since V0_3: Settings(Change::RotateUsers { users, grace_ms });
+    [21, 24] since V0_4: Settings(Change::ApplyLock { tenant, run, action });
 
     [22] since V0_1_FIRST: Drain { node, drain };
     [23] since V0_1_FIRST: Room { connections_max };
@@ -210,6 +211,7 @@ fields! {
         22 => identity since V0_4,
         23 => row_id_cutover since V0_4,
         24 => refused_runs since V0_4,
+        25 => apply_locks since V0_4,
     }
     GroupCursor {}
     History {}

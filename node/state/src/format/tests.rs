@@ -80,6 +80,8 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("ConditionalAppend", release::V0_3, release::V0_4),
         ("SiteHold", release::V0_3, release::V0_4),
         ("LinkedPublish", release::V0_3, release::V0_4),
+        ("ApplyLock", release::V0_3, release::V0_4),
+        ("ReviewerKey", release::V0_3, release::V0_4),
         ("FlushOfClient", release::V0_3, release::V0_4),
     ] {
         let command = sample(name);

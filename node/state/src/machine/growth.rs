@@ -218,6 +218,7 @@ impl State {
             | Change::SetTenant { .. }
             | Change::SetUserQuotas { .. } => Growth::Exempt,
             Change::RenewVerifier { .. }
+            | Change::ApplyLock { .. }
             | Change::RemoveUser { .. }
             | Change::LiftBan { .. }
             | Change::RemoveApiKey { .. }

@@ -158,6 +158,7 @@ impl Loader {
             credit,
             starved_users,
             identity,
+            apply_locks,
         } = globals;
         let epoch_ids =
             drains.keys().chain(pressures.keys()).chain(over_share.keys()).chain(publish_rates.keys());
@@ -180,6 +181,7 @@ impl Loader {
         cluster.archive = archive;
         cluster.identity = identity;
         cluster.credit = credit;
+        cluster.settings.apply_locks = apply_locks;
         cluster.settings.groups.starved = starved_users;
         cluster.settings.flows.restore_revision(flows_revision);
         for (epoch_id, pressure) in pressures {

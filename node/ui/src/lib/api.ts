@@ -1,6 +1,6 @@
 /** Calls of the node's HTTP API. Each throws an `ApiError` that says why it failed. */
 
-export type Role = 'viewer' | 'operator' | 'admin' | 'publisher' | 'groups';
+export type Role = 'viewer' | 'operator' | 'admin' | 'publisher' | 'groups' | 'reviewer';
 
 export class ApiError extends Error {
   constructor(

@@ -25,8 +25,8 @@ const isRefusal = (error: unknown) => error instanceof ApiError && [401, 403].in
 
 const ranks: Role[] = ['viewer', 'operator', 'admin'];
 
-/** Keys of services can be restricted to a topic filter, and cannot use the dashboard. */
-export const isService = (role: Role): boolean => !ranks.includes(role);
+/** Keys of services can be restricted to a topic filter. */
+export const isService = (role: Role): boolean => role === 'publisher' || role === 'groups';
 
 /** Who uses the page. */
 class Session {
@@ -103,7 +103,7 @@ class Session {
     connection.key = key;
     const me = await api.get<Me>('me');
     if (me.role === null) throw new ApiError(401, 'unauthenticated', '');
-    if (isService(me.role)) throw new ApiError(403, 'unauthorized', '');
+    if (!ranks.includes(me.role)) throw new ApiError(403, 'unauthorized', '');
     secrets.set('key', key);
     this.expired = false;
     this.ssoError = null;

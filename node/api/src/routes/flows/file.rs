@@ -24,6 +24,7 @@ use crate::flows::FlowsImported;
 use crate::members::member_of;
 use crate::reply::Text;
 use crate::request::{Query, Reply, TextBody, run_to_completion};
+use crate::review;
 use crate::routes::settings::change;
 use crate::tenancy::View;
 use crate::tenancy::allowance::Allowance;
@@ -54,12 +55,25 @@ pub async fn export(
 ) -> Result<Text, ApiError> {
     let local = |(name, flow): (Arc<str>, Flow)| Some((view.local_name(&name)?.into(), flow));
     let flows: All = all(&node, &caller, &view)?.into_iter().filter_map(local).collect();
-    let text = env::blocking(move || written(&flows, &warning)).await?;
+    let text = env::blocking(move || {
+        let flows = if review::is_reviewer(&caller) { redacted(flows)? } else { flows };
+        written(&flows, &warning)
+    })
+    .await?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"flows.toml\""),
     ];
     Ok(Text((headers, text).into_response()))
+}
+
+fn redacted(mut flows: All) -> Result<All, ApiError> {
+    for (name, flow) in &mut flows {
+        let mut definition = read(name, &flow.text)?;
+        review::redact(&mut definition, &Definition::default());
+        flow.text = definition.to_text().into();
+    }
+    Ok(flows)
 }
 
 /// Sorted by name, so that two files can be compared.

@@ -30,6 +30,7 @@ use crate::flows::{FlowDetails, FlowInfo, FlowPage};
 use crate::inquiry::{Question, ask};
 use crate::members::member_of;
 use crate::request::{Body, Paging, Query, Reply, next_cursor, page_limit, run_to_completion};
+use crate::review;
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::contents::{Inventory, Kind};
 use crate::tenancy::{Name, View};
@@ -82,9 +83,25 @@ pub async fn show(
     view: View,
     Name(name): Name,
 ) -> Reply<FlowDetails> {
-    let details = details(&node, &name).await?;
+    let mut details = details(&node, &name).await?;
     tenant::authorize(&caller, &details.definition.known)?;
+    if review::is_reviewer(&caller) {
+        review::redact_details(&mut details);
+    }
     Ok(view.json(details))
+}
+
+/// Lets a caller that may not read a flow's literal secrets find out whether a definition would change them.
+pub async fn compare(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Name(name): Name,
+    Body(known): Body<Definition>,
+) -> Reply<Definition> {
+    let (mut definition, _) = find(&node, &name)?;
+    tenant::authorize(&caller, &definition)?;
+    review::redact(&mut definition, &known);
+    Ok(axum::Json(definition))
 }
 
 async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> {

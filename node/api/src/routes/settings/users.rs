@@ -19,7 +19,7 @@ use crate::error::ApiError;
 use crate::members::{member_of, require_upgrade};
 use crate::request::{Body, Paging, Query, Reply, check_bounds, run_to_completion};
 use crate::routes::settings::names;
-use crate::settings::{USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
+use crate::settings::{LOCKED_HASH, USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
 use crate::tenancy::allowance::Allowance;
 use crate::tenancy::{Name, View};
 use crate::warning::Warning;
@@ -51,6 +51,7 @@ pub async fn list(
     };
     let shown = |(name, user): (Arc<str>, User)| UserInfo {
         name: name.to_string(),
+        locked: user.password.as_ref().is_some_and(|hash| hash.expose() == LOCKED_HASH),
         password: user.password.map(|hash| hash.scheme().to_owned()),
         scram: user.scram.is_some(),
         scram_iterations: user.scram.as_deref().and_then(iterations_of),

@@ -85,8 +85,12 @@ impl FromStr for RoleMapping {
     fn from_str(text: &str) -> Result<Self, Unexpected> {
         // The value may contain `=`, as an LDAP distinguished name does.
         let mapping = text.rsplit_once('=').and_then(|(value, role)| {
-            // Service roles are unordered, so a token that matched two would have no highest role.
-            let role = role.trim().parse().ok().filter(|role: &Role| !role.is_service())?;
+            // The other roles are unordered, so a token that matched two would have no highest role.
+            let role = role
+                .trim()
+                .parse()
+                .ok()
+                .filter(|role: &Role| matches!(role, Role::Viewer | Role::Operator | Role::Admin))?;
             Some(Self { value: value.trim().to_owned(), role })
         });
         mapping

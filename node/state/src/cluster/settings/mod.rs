@@ -1,5 +1,6 @@
 //! What operators set for the whole cluster: users, their groups, rules, bans, API keys and flows.
 
+pub(crate) mod apply_locks;
 pub(crate) mod flows;
 mod local_names;
 mod rotation;
@@ -21,6 +22,7 @@ use auth::{Banned, Network, Role, Rules, SecretHash, SubscriptionTemplate, Topic
 use mqtt::Tenant;
 use serde::{Deserialize, Serialize};
 
+use self::apply_locks::{ApplyLocks, LockAction};
 use self::flows::{Flow, Flows};
 use self::local_names::LocalNames;
 use self::rotation::PreviousCredentials;
@@ -181,6 +183,12 @@ pub enum Change {
     RemoveSchema {
         name: Arc<str>,
     },
+    /// Changes the lock of `rookery apply` for a tenant, or for the cluster.
+    ApplyLock {
+        tenant: Option<Tenant>,
+        run: Arc<str>,
+        action: LockAction,
+    },
 }
 
 /// Users, their groups, rules, bans, keys and flows.
@@ -211,6 +219,7 @@ pub struct Settings {
     schemas: Arc<Schemas>,
     pub(crate) groups: UserGroups,
     pub(crate) tenants: Tenants,
+    pub(crate) apply_locks: ApplyLocks,
 }
 
 type Prefix = (bool, u8);
@@ -242,6 +251,8 @@ impl Settings {
             flows,
             schemas,
             tenants,
+            // Transient.
+            apply_locks: _,
             // Removed with their users.
             previous: _,
             // Derived from these.
@@ -272,6 +283,7 @@ impl Settings {
     pub(crate) fn forget_tenant(&mut self, tenant: &Tenant, at_ms: u64) {
         let Self {
             tenants,
+            apply_locks,
             // Items.
             users: _,
             groups: _,
@@ -294,6 +306,7 @@ impl Settings {
             schemas: _,
         } = self;
         tenants.retire(tenant, at_ms);
+        apply_locks.remove_tenant(tenant);
     }
 
     /// A rough estimate of the memory.
@@ -381,6 +394,14 @@ impl Settings {
                 return self.set_schema(name, descriptor_set, *replace);
             }
             Change::RemoveSchema { name } => self.remove_schema(name)?,
+            Change::ApplyLock { tenant, run, action } => {
+                if tenant.as_ref().is_some_and(|tenant| self.tenant(tenant.name()).is_none()) {
+                    return Err(Unchanged::NotFound);
+                }
+                self.apply_locks.change(tenant.as_ref(), run, *action, clock_ms)?;
+                // No node has to react to it.
+                return Ok(false);
+            }
             Change::SetTenant { tenant, config } => return self.tenants.set(tenant, *config),
             // A key must never outlive its tenant: it would be valid for the next one of that name.
             Change::RemoveTenant { tenant, .. }

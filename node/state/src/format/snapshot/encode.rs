@@ -176,6 +176,7 @@ impl Parts {
             archive: cluster.archive.clone(),
             identity: cluster.identity.clone(),
             credit: cluster.credit,
+            apply_locks: cluster.settings.apply_locks.clone(),
             starved_users: cluster.settings.groups.starved.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),
             fencing_tokens: feeds.fencing_tokens,

@@ -232,6 +232,8 @@ pub(crate) struct Globals {
     pub starved_users: Arc<std::collections::BTreeSet<Arc<str>>>,
     #[serde(skip)]
     pub identity: crate::ClusterIdentity,
+    #[serde(skip)]
+    pub apply_locks: crate::cluster::settings::apply_locks::ApplyLocks,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -135,7 +135,7 @@
   {#if !isFirst}
     <fieldset>
       <legend>{t.may}</legend>
-      {#each ['viewer', 'operator', 'admin', 'publisher', 'groups'] as const as name (name)}
+      {#each ['viewer', 'operator', 'admin', 'publisher', 'groups', 'reviewer'] as const as name (name)}
         <label>
           <input type="radio" value={name} bind:group={role} />
           <span><strong>{common.roles[name]}</strong>: {t.roles[name]}</span>

@@ -101,6 +101,7 @@ export default {
     admin: 'full access, including users, ACL rules, API keys and flows',
     publisher: 'only publish messages',
     groups: 'only manage user groups',
+    reviewer: 'only read definitions, to run rookery apply --dry-run',
   },
   keyTopic: 'Topic filter',
   keyTopicHint: 'Restricts the key to these topics. Empty: all topics.',

@@ -12,6 +12,7 @@ export default {
     viewer: 'viewer',
     publisher: 'publisher',
     groups: 'group manager',
+    reviewer: 'reviewer',
   },
   signedInAs: (key: string, role: string) => `Signed in as ${key} (${role})`,
   openAccess: 'Local access, no API key required',

@@ -99,6 +99,7 @@ const texts: typeof en = {
     admin: '所有操作，包括用户、规则、密钥和数据流',
     publisher: '只能发布消息',
     groups: '只能管理用户组',
+    reviewer: '只能读取定义，用于预览变更计划',
   },
   keyTopic: '主题过滤器',
   keyTopicHint: '将密钥限制在这些主题内。留空表示所有主题。',
