@@ -182,7 +182,8 @@ impl Api {
 
     async fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Body) -> Result<T, Failure> {
         let (way, status, bytes) = self.call(method, path, body).boxed().await?;
-        serde_json::from_slice(&bytes).map_err(|_| way.unexpected_response(status))
+        let document = if status == StatusCode::NO_CONTENT { b"null".as_slice() } else { bytes.as_slice() };
+        serde_json::from_slice(document).map_err(|_| way.unexpected_response(status))
     }
 
     /// Returns a successful response and the node that sent it. Not generic, and boxed by its caller, so that it is

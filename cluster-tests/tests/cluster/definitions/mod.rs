@@ -1,6 +1,8 @@
 //! `rookery export` and `rookery apply`.
 
+mod pipeline;
 mod proxy;
+mod revert;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -47,11 +49,15 @@ impl Shell {
         fs::write(self.dir.join(name), text).expect("written");
     }
 
-    fn try_run(&self, line: &str) -> CommandOutput {
+    fn command(&self, line: &str) -> Command {
         let mut command = Command::new(binary());
         command.args(line.split_whitespace()).args(self.api_options.split_whitespace());
         command.current_dir(&self.dir).env("PASSWORD", ENV_PASSWORD).env("EMPTY", "").stdin(Stdio::null());
-        command.output().expect("starts").into()
+        command
+    }
+
+    fn try_run(&self, line: &str) -> CommandOutput {
+        self.command(line).output().expect("starts").into()
     }
 
     #[track_caller]

@@ -18,8 +18,8 @@ pub struct ApplyArgs {
     /// Print the plan without applying it. Exits with 10 if there are changes.
     #[arg(long)]
     pub dry_run: bool,
-    /// Also remove what the file does not list, for the sections that it has. Users with generated passwords are
-    /// kept, and a tenant's definitions are removed only with --tenant.
+    /// Also remove what the file does not list, for the sections that it has. Users with generated passwords or
+    /// in `prune.keep_users` are kept, and a tenant's definitions are removed only with --tenant.
     #[arg(long)]
     pub prune: bool,
     /// Allow changes that discard stored messages. Otherwise such a plan is refused with exit code 5.
@@ -28,4 +28,7 @@ pub struct ApplyArgs {
     /// Also set the passwords of users that already have one.
     #[arg(long)]
     pub update_passwords: bool,
+    /// Do not ask before pruning users that have passwords. Without a terminal, there is no prompt.
+    #[arg(short, long)]
+    pub yes: bool,
 }

@@ -65,7 +65,7 @@ impl Revision {
         }
         let users = definitions.users.as_ref()?;
         self.passwords.keys().find_map(|name| match users.get(name) {
-            None if prune => {
+            None if prune && !definitions.prune.keeps_user(name) => {
                 Some(format!("pruning would remove a user that auth defines: add [users.{name:?}]"))
             }
             Some(user) if user.has_password() => {

@@ -31,6 +31,61 @@ pub struct Definitions {
     pub acl: Option<AclSpec>,
     pub groups: Entries<GroupSpec>,
     pub users: Entries<UserSpec>,
+    #[serde(skip_serializing)]
+    pub prune: PruneSpec,
+}
+
+/// Limits what `--prune` removes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub struct PruneSpec {
+    keep_users: Vec<UserPattern>,
+}
+
+impl PruneSpec {
+    pub fn keeps_user(&self, name: &str) -> bool {
+        self.keep_users.iter().any(|pattern| pattern.matches(name))
+    }
+
+    /// The patterns that protect none of `users`.
+    pub fn unused_patterns(&self, users: &[&String]) -> Vec<String> {
+        let unused = self.keep_users.iter().filter(|pattern| !users.iter().any(|name| pattern.matches(name)));
+        let text = |pattern: &UserPattern| match pattern {
+            UserPattern::Name(name) => name.clone(),
+            UserPattern::Prefix(prefix) => format!("{prefix}*"),
+        };
+        unused.map(text).collect()
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+enum UserPattern {
+    Name(String),
+    Prefix(String),
+}
+
+impl UserPattern {
+    fn matches(&self, name: &str) -> bool {
+        match self {
+            Self::Name(exact) => name == exact,
+            Self::Prefix(prefix) => name.starts_with(prefix.as_str()),
+        }
+    }
+}
+
+impl TryFrom<String> for UserPattern {
+    type Error = &'static str;
+
+    fn try_from(pattern: String) -> Result<Self, Self::Error> {
+        // Nodes store usernames in this form.
+        let pattern = auth::prepare_username(&pattern).unwrap_or(pattern);
+        let literal = pattern.strip_suffix('*').unwrap_or(&pattern);
+        if pattern.is_empty() || literal.contains('*') {
+            return Err("expected a username, or a prefix followed by one *");
+        }
+        Ok(if literal.len() < pattern.len() { Self::Prefix(literal.to_owned()) } else { Self::Name(pattern) })
+    }
 }
 
 /// A top-level table of a definitions file.
@@ -100,6 +155,7 @@ impl Definitions {
             acl,
             groups,
             users,
+            prune: _,
         } = self;
         let sections = [
             (Section::Tenants, names(tenants)),
@@ -278,6 +334,9 @@ pub struct UserSpec {
     /// Set only in a snapshot: the password is from `users generate`.
     #[serde(skip)]
     pub is_generated: bool,
+    /// Set only in a snapshot of a node that reports it.
+    #[serde(skip)]
+    pub is_locked: bool,
 }
 
 impl UserSpec {

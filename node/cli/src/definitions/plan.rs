@@ -5,9 +5,13 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::irreversible::PASSWORD_REMOVAL;
+use super::lock::ApplyLock;
 use super::model::Section;
+use super::planner::abridge;
 use super::request::Request;
 use super::risk::Risk;
+use crate::args::ApplyArgs;
 use crate::client::Api;
 use crate::exit::{Exit, Failure};
 use crate::out;
@@ -20,6 +24,19 @@ pub struct Plan {
     changes: Vec<Step>,
     /// How many of them were applied.
     applied: usize,
+    /// What the cluster keeps although the file does not list it.
+    kept: Vec<Kept>,
+}
+
+/// Entries that are kept for the same reason.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Kept {
+    pub section: Section,
+    /// The group or tenant whose members or rules are kept; empty for the section's own entries.
+    pub name: String,
+    /// Names, or the rules of an ACL. For a section that the file lacks, at most 1,000 names.
+    pub entries: Vec<String>,
+    pub reason: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -41,6 +58,8 @@ pub(super) struct Step {
     pub details: Vec<String>,
     /// The messages that the change discards; `null`: none.
     pub discards: Option<String>,
+    /// Other effects that applying the previous file again does not undo.
+    pub irreversible: Vec<String>,
     #[serde(skip)]
     pub risk: Option<Risk>,
     #[serde(skip)]
@@ -50,7 +69,22 @@ pub(super) struct Step {
 impl Step {
     pub fn new(action: Action, section: Section, name: &str) -> Self {
         let name = name.to_owned();
-        Self { action, section, name, details: Vec::new(), discards: None, risk: None, requests: Vec::new() }
+        Self {
+            action,
+            section,
+            name,
+            details: Vec::new(),
+            discards: None,
+            irreversible: Vec::new(),
+            risk: None,
+            requests: Vec::new(),
+        }
+    }
+
+    /// Adds an [irreversible](super::irreversible) effect.
+    pub fn with_effect(mut self, effect: &str) -> Self {
+        self.irreversible.push(effect.to_owned());
+        self
     }
 
     async fn loss(&self, api: &Api) -> Result<Option<String>, Failure> {
@@ -60,7 +94,12 @@ impl Step {
         }
     }
 
-    async fn execute(&self, api: &Api, may_discard: bool) -> Result<(), Failure> {
+    async fn execute(
+        &self,
+        api: &Api,
+        lock: Option<&ApplyLock<'_>>,
+        may_discard: bool,
+    ) -> Result<(), Failure> {
         // Messages may have arrived while the earlier steps ran.
         if !may_discard && let Some(loss) = self.loss(api).await? {
             return Err(Failure::new(
@@ -69,6 +108,9 @@ impl Step {
             ));
         }
         for request in &self.requests {
+            if let Some(lock) = lock {
+                lock.ensure_held().await?;
+            }
             request.execute(api).await.map_err(explain_unknown_option)?;
         }
         Ok(())
@@ -89,28 +131,62 @@ impl fmt::Display for Step {
 impl Plan {
     /// Takes steps in dependency order. Removals move to the end, dependents first, so that a replacement exists before
     /// its predecessor goes.
-    pub(super) async fn new(api: &Api, steps: Vec<Step>) -> Result<Self, Failure> {
+    pub(super) async fn new(api: &Api, steps: Vec<Step>, kept: Vec<Kept>) -> Result<Self, Failure> {
         let (removals, mut changes): (Vec<_>, Vec<_>) =
             steps.into_iter().partition(|step| step.action == Action::Remove);
         changes.extend(removals.into_iter().rev());
         for step in &mut changes {
             step.discards = step.loss(api).await?;
         }
-        Ok(Self { changes, applied: 0 })
+        Ok(Self { changes, applied: 0, kept })
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    pub(super) async fn execute(&mut self, api: &Api, may_discard: bool) -> Result<(), Failure> {
+    /// Prints to stderr, since scripts compare stdout with "no changes".
+    pub(super) fn report_kept(&self) {
+        for Kept { section, name, entries, reason } in &self.kept {
+            let entries = abridge(&entries.iter().collect::<Vec<_>>());
+            out::say(&format!(
+                "note: not in the file, but kept in {}: {entries} ({reason})",
+                section.label(name)
+            ));
+        }
+    }
+
+    fn confirm_password_removals(&self, yes: bool) -> Result<(), Failure> {
+        let steps =
+            self.changes.iter().filter(|step| step.irreversible.iter().any(|it| it == PASSWORD_REMOVAL));
+        let users: Vec<_> = steps.map(|step| &step.name).collect();
+        if users.is_empty() {
+            return Ok(());
+        }
+        out::say(&format!(
+            "warning: pruning destroys passwords ({}), which a revert cannot restore; to keep these users, list them \
+             in [users] or in prune.keep_users",
+            users.len()
+        ));
+        out::confirm(&format!("Remove {}?", abridge(&users)), yes)
+    }
+
+    pub(super) async fn execute(
+        &mut self,
+        api: &Api,
+        lock: Option<&ApplyLock<'_>>,
+        args: &ApplyArgs,
+    ) -> Result<(), Failure> {
+        let may_discard = args.discard_messages;
         if !may_discard && self.changes.iter().any(|step| step.discards.is_some()) {
             let message =
                 "the plan discards messages, so nothing was changed; pass --discard-messages to allow it";
             return Err(Failure::new(Exit::Unsafe, message));
         }
+        // The prompt blocks renewals of the lock, so an unanswered one does not hold up other runs.
+        self.confirm_password_removals(args.yes)?;
         for step in &self.changes {
-            if let Err(failure) = step.execute(api, may_discard).await {
+            if let Err(failure) = step.execute(api, lock, may_discard).await {
                 let progress = format!("{} of {} changes were applied", self.applied, self.changes.len());
                 let message =
                     format!("cannot {step}: {failure}\n{progress}; apply the file again to continue");
@@ -134,6 +210,9 @@ impl fmt::Display for Plan {
             }
             if let Some(loss) = &step.discards {
                 writeln!(f, "    DISCARDS {}", out::escaped(loss))?;
+            }
+            for effect in &step.irreversible {
+                writeln!(f, "    IRREVERSIBLE: {}", out::escaped(effect))?;
             }
         }
         let [create, update, remove] = [Action::Create, Action::Update, Action::Remove]

@@ -72,7 +72,7 @@ pub async fn read(
     if needs(Section::Users) {
         let users = users::list(api).await?.into_iter().map(|user| {
             let is_generated = user.password.as_deref() == Some("generated");
-            (user.name, UserSpec { is_generated, ..UserSpec::default() })
+            (user.name, UserSpec { is_generated, is_locked: user.locked, ..UserSpec::default() })
         });
         snapshot.users = Some(users.collect());
     }

@@ -25,6 +25,7 @@ fn invalid_files_are_refused_with_the_location() {
         ("[users.a]\npassword_file = ''", "f:1: users.a: the password reference is empty"),
         ("[users.a]\npassword_env =\u{a0}'A'", "no-break space"),
         ("[users.ann.lee]", "f:1: unknown field `lee`"),
+        ("[users]\n[prune]\nkeep_users = ['*-pump']", "f:3: expected a username, or a prefix"),
         ("tenant = 'acme'\n[users]", "f: is for the tenant acme"),
     ] {
         let failure = parse(text, None).expect_err(text);

@@ -51,6 +51,7 @@ pub(super) fn canonicalize(definitions: &mut Definitions, directory: &Path) -> P
         acl,
         groups,
         users,
+        prune: _,
     } = definitions;
     problems.check(Section::Tenants, tenants.as_mut(), |name, _| Ok(name.parse::<Tenant>().map(drop)?));
     problems.check(Section::UserQuotas, user_quotas.as_mut(), |name, _| check_name(name));

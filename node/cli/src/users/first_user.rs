@@ -28,13 +28,18 @@ impl FirstUser {
         Ok(Some(Self { impact: page.first_user.unwrap_or_else(unknown), has_rules: !acl.rules.is_empty() }))
     }
 
+    /// Whether the ACL would switch to denying by default on some node.
+    pub fn may_restrict(&self) -> bool {
+        self.impact.restricts || !self.impact.unanswered.is_empty()
+    }
+
     fn affects_clients(&self) -> bool {
         self.impact.clients > 0 || !self.impact.unanswered.is_empty()
     }
 
     pub fn warn(&self, new_rules: &[String]) {
-        let FirstUserImpact { restricts, clients, unanswered } = &self.impact;
-        if !restricts && unanswered.is_empty() {
+        let FirstUserImpact { clients, unanswered, .. } = &self.impact;
+        if !self.may_restrict() {
             return;
         }
         let count = match unanswered.as_slice() {

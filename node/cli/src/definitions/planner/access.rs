@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use auth::SubscriptionTemplate;
 use serde_json::json;
 
-use super::{Planner, abridge, diff, find};
+use super::{Planner, abridge, diff, find, kept};
+use crate::definitions::irreversible;
 use crate::definitions::model::{AclSpec, GroupSpec, Section};
 use crate::definitions::plan::{Action, Step};
 use crate::definitions::request::{Request, path};
@@ -28,7 +29,8 @@ impl Planner<'_> {
     }
 
     fn acl(&mut self, section: Section, name: &str, old: Option<&AclSpec>, new: &AclSpec) {
-        let details = diff::list(old.map_or(&[], |old| &old.rules), &new.rules);
+        let old_rules: &[String] = old.map_or(&[], |old| &old.rules);
+        let details = diff::list(old_rules, &new.rules);
         if details.is_empty() {
             return;
         }
@@ -38,8 +40,13 @@ impl Planner<'_> {
         } else if self.wanted.tenant.is_some() {
             request = request.with_query("own=true");
         }
+        let mut effects = irreversible::acl(old_rules, &new.rules);
+        if section == Section::TenantAcls && old_rules.is_empty() {
+            effects.push(irreversible::TENANT_ACL.to_owned());
+        }
         self.steps.push(Step {
             details,
+            irreversible: effects,
             requests: vec![request],
             ..Step::new(Action::Update, section, name)
         });
@@ -53,33 +60,55 @@ impl Planner<'_> {
                 self.steps.push(step);
             }
         }
-        for (step, old) in self.removals(Section::Groups, &wanted.groups, &current.groups) {
+        for (mut step, old) in self.removals(Section::Groups, &wanted.groups, &current.groups) {
+            if has_members(old) && !old.subscriptions.is_empty() {
+                step.irreversible.push(irreversible::UNSUBSCRIBE.to_owned());
+            }
             self.steps.push(Step { risk: unsubscribe_risk(old, &[]), ..step });
         }
     }
 
-    fn group(&self, name: &str, old: Option<&GroupSpec>, new: &GroupSpec) -> Step {
+    fn group(&mut self, name: &str, old: Option<&GroupSpec>, new: &GroupSpec) -> Step {
         let action = if old.is_some() { Action::Update } else { Action::Create };
         let mut step = Step::new(action, Section::Groups, name);
         let members = old.and_then(|old| old.members.clone()).unwrap_or_default();
         let listed = new.members.iter().flatten();
         let listed: BTreeSet<_> =
             listed.map(|user| self.stored_username(user, |user| members.contains(user))).collect();
-        let prunes_members =
-            new.members.is_some() && self.args.prune && mqtt::tenant::split_name(name).is_none();
-        let leaving = if prunes_members { members.difference(&listed).collect() } else { Vec::new() };
+        let is_tenants = mqtt::tenant::split_name(name).is_some();
+        let reason_to_keep = if new.members.is_none() {
+            Some("the group has no `members` key; `members = []` lets --prune remove them")
+        } else if is_tenants {
+            Some(irreversible::TENANT_ENTRY)
+        } else {
+            (!self.args.prune).then_some(kept::WITHOUT_PRUNE)
+        };
+        let mut leaving: Vec<_> = members.difference(&listed).collect();
+        if let Some(reason) = reason_to_keep {
+            self.keep(Section::Groups, name, leaving.drain(..).cloned().collect(), reason);
+        }
+        let joining: Vec<_> = listed.difference(&members).collect();
 
         // In this order, no user ever has subscriptions that neither the old nor the new definition gives it.
         change_members(&mut step, "remove", &leaving);
         if old.is_none_or(|old| old.subscriptions != new.subscriptions) {
             let body = |group: &GroupSpec| json!({ "subscriptions": group.subscriptions });
-            step.details.extend(old.into_iter().flat_map(|old| diff::fields(&body(old), &body(new))));
+            match old {
+                Some(old) => step.details.extend(diff::fields(&body(old), &body(new))),
+                None => step.details.push(format!("subscriptions: {}", json!(new.subscriptions))),
+            }
             step.requests.push(Request::Put(path(step.section, name), body(new)));
         }
-        change_members(&mut step, "add", &listed.difference(&members).collect::<Vec<_>>());
+        change_members(&mut step, "add", &joining);
 
         let kept: &[String] = if leaving.is_empty() { &new.subscriptions } else { &[] };
         step.risk = old.and_then(|old| unsubscribe_risk(old, kept));
+        if old.is_some_and(|old| has_members(old) && old.subscriptions.iter().any(|it| !kept.contains(it))) {
+            step.irreversible.push(irreversible::UNSUBSCRIBE.to_owned());
+        }
+        if is_tenants && old.is_some() && !joining.is_empty() {
+            step.irreversible.push(irreversible::TENANT_ENTRY.to_owned());
+        }
         step
     }
 }
@@ -103,6 +132,9 @@ fn unsubscribe_risk(group: &GroupSpec, kept: &[String]) -> Option<Risk> {
     };
     let lost: Vec<_> =
         shared_filters(&group.subscriptions).difference(&shared_filters(kept)).cloned().collect();
-    let has_members = group.members.as_ref().is_some_and(|members| !members.is_empty());
-    (has_members && !lost.is_empty()).then_some(Risk::Unsubscribe(lost))
+    (has_members(group) && !lost.is_empty()).then_some(Risk::Unsubscribe(lost))
+}
+
+fn has_members(group: &GroupSpec) -> bool {
+    group.members.as_ref().is_some_and(|members| !members.is_empty())
 }

@@ -1,24 +1,33 @@
 //! Describes differences for a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
 /// One line per changed field.
 pub fn fields<T: Serialize>(old: &T, new: &T) -> Vec<String> {
+    changes(old, new).iter().map(|(path, (old, new))| line(path, old, new)).collect()
+}
+
+pub fn line(path: &str, old: &Value, new: &Value) -> String {
+    let show = |value: &Value| if value.is_null() { "unset".to_owned() } else { value.to_string() };
+    format!("{path}: {} -> {}", show(old), show(new))
+}
+
+/// The old and the new value of each changed field, by its dotted path.
+pub fn changes<T: Serialize>(old: &T, new: &T) -> BTreeMap<String, (Value, Value)> {
     values("", &json!(old), &json!(new))
 }
 
-fn values(path: &str, old: &Value, new: &Value) -> Vec<String> {
+fn values(path: &str, old: &Value, new: &Value) -> BTreeMap<String, (Value, Value)> {
     if old == new {
-        return Vec::new();
+        return BTreeMap::new();
     }
     let keys: BTreeSet<_> =
         [old, new].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys()).collect();
     if keys.is_empty() {
-        let show = |value: &Value| if value.is_null() { "unset".to_owned() } else { value.to_string() };
-        return vec![format!("{path}: {} -> {}", show(old), show(new))];
+        return BTreeMap::from([(path.to_owned(), (old.clone(), new.clone()))]);
     }
     let separator = if path.is_empty() { "" } else { "." };
     keys.into_iter()
@@ -26,22 +35,37 @@ fn values(path: &str, old: &Value, new: &Value) -> Vec<String> {
         .collect()
 }
 
-/// The removed and added items of an ordered list, with their positions. A moved item is both.
-pub fn list(old: &[String], new: &[String]) -> Vec<String> {
-    let mut lines = Vec::new();
+/// A change to an ordered list, with the item's index. A moved item is removed and added.
+#[derive(Clone, Copy)]
+pub enum Edit<'a> {
+    Remove(usize, &'a str),
+    Add(usize, &'a str),
+}
+
+pub fn edits<'a>(old: &'a [String], new: &'a [String]) -> Vec<Edit<'a>> {
+    let mut edits = Vec::new();
     let mut next = 0;
-    let removed = |index: usize| format!("- {}: {}", index + 1, old[index]);
-    for (item, number) in new.iter().zip(1..) {
+    let removed = |index: usize| Edit::Remove(index, &old[index]);
+    for (index, item) in new.iter().enumerate() {
         match old[next..].iter().position(|old| old == item) {
             Some(skipped) => {
-                lines.extend((next..next + skipped).map(removed));
+                edits.extend((next..next + skipped).map(removed));
                 next += skipped + 1;
             }
-            None => lines.push(format!("+ {number}: {item}")),
+            None => edits.push(Edit::Add(index, item)),
         }
     }
-    lines.extend((next..old.len()).map(removed));
-    lines
+    edits.extend((next..old.len()).map(removed));
+    edits
+}
+
+/// One line per [`Edit`].
+pub fn list(old: &[String], new: &[String]) -> Vec<String> {
+    let show = |edit: Edit<'_>| match edit {
+        Edit::Remove(index, item) => format!("- {}: {item}", index + 1),
+        Edit::Add(index, item) => format!("+ {}: {item}", index + 1),
+    };
+    edits(old, new).into_iter().map(show).collect()
 }
 
 #[cfg(test)]

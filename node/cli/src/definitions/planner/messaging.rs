@@ -1,6 +1,5 @@
-//! Plans schemas, streams, work queues and flows.
+//! Plans schemas, streams and work queues.
 
-use api::flows::FlowDetails;
 use api::queues::QueueInfo;
 use api::schemas::SchemaRequest;
 use base64::Engine as _;
@@ -10,6 +9,7 @@ use serde_json::json;
 use sql::Statement;
 
 use super::{Planner, upserts};
+use crate::definitions::irreversible;
 use crate::definitions::model::Section;
 use crate::definitions::plan::Step;
 use crate::definitions::request::{Request, path};
@@ -22,6 +22,7 @@ impl Planner<'_> {
         for (mut step, old, new) in upserts(Section::Schemas, &wanted.schemas, &current.schemas) {
             // Two base64 strings tell a reviewer nothing.
             step.details.clear();
+            step.irreversible.extend(old.map(|_| irreversible::SCHEMA_UPDATE.to_owned()));
             let body = json!(SchemaRequest { descriptor_set: new.descriptor_set.clone() });
             let request = Request::Put(path(step.section, &step.name), body);
             step.requests.push(request.with_query(&format!("create_only={}", old.is_none())));
@@ -57,19 +58,30 @@ impl Planner<'_> {
     pub(super) fn streams(&mut self) {
         let Self { wanted, current, .. } = *self;
         for (mut step, old, new) in upserts(Section::Streams, &wanted.streams, &current.streams) {
+            match old {
+                Some(old) => step.irreversible = irreversible::stream(old, new),
+                None => step.details.push(format!("reads {}", new.filters.join(", "))),
+            }
             let body = new.to_request(&step.name);
             step.requests.push(Request::declare(step.section, &step.name, &body, old.is_some()));
             step.risk = old.is_some().then_some(Risk::StreamUpdate(body));
             self.steps.push(step);
         }
         for (step, _) in self.removals(Section::Streams, &wanted.streams, &current.streams) {
-            self.steps.push(Step { risk: Some(Risk::StreamRemoval), ..step });
+            self.steps.push(Step {
+                risk: Some(Risk::StreamRemoval),
+                ..step.with_effect(irreversible::STREAM_REMOVAL)
+            });
         }
     }
 
     pub(super) async fn queues(&mut self) -> Result<(), Failure> {
         let Self { api, wanted, current, .. } = *self;
         for (mut step, old, new) in upserts(Section::Queues, &wanted.queues, &current.queues) {
+            match old {
+                Some(old) => step.irreversible = irreversible::queue(old, new),
+                None => step.details.push(format!("reads {}", new.filters.join(", "))),
+            }
             if old.is_some_and(|old| old.order_by != new.order_by) {
                 let QueueInfo { jobs, .. } = api.get(&path(step.section, &step.name)).await?;
                 if jobs > 0 {
@@ -92,34 +104,17 @@ impl Planner<'_> {
         let force = format!("force={}", self.args.discard_messages);
         for (step, _) in self.removals(Section::Queues, &wanted.queues, &current.queues) {
             let requests = vec![Request::Delete(path(step.section, &step.name)).with_query(&force)];
-            self.steps.push(Step { requests, risk: Some(Risk::QueueRemoval), ..step });
-        }
-        Ok(())
-    }
-
-    pub(super) async fn flows(&mut self) -> Result<(), Failure> {
-        let Self { api, wanted, current, .. } = *self;
-        for (mut step, old, new) in upserts(Section::Flows, &wanted.flows, &current.flows) {
-            let mut revision = 0;
-            if let Some(old) = old {
-                let details: FlowDetails = api.get(&path(step.section, &step.name)).await?;
-                if details.definition.known != *old {
-                    return Err(conflict(&step, "it was modified concurrently: apply the file again"));
-                }
-                revision = details.revision;
-                step.risk = Risk::of_flow_update(old, new);
-            }
-            step.requests.push(Request::set_flow(&step.name, new, revision));
-            self.steps.push(step);
-        }
-        for (step, _) in self.removals(Section::Flows, &wanted.flows, &current.flows) {
-            self.steps.push(Step { risk: Some(Risk::FlowRemoval), ..step });
+            self.steps.push(Step {
+                requests,
+                risk: Some(Risk::QueueRemoval),
+                ..step.with_effect(irreversible::QUEUE_REMOVAL)
+            });
         }
         Ok(())
     }
 }
 
 /// Not a usage error: the same file can succeed later, and the Helm job retries it.
-fn conflict(step: &Step, reason: &str) -> Failure {
+pub(super) fn conflict(step: &Step, reason: &str) -> Failure {
     Failure::new(Exit::Error, format!("cannot {step}: {reason}\nnothing was changed"))
 }

@@ -1,21 +1,24 @@
 //! Compares a file with the cluster. Nothing here writes to the cluster.
 
 mod access;
-mod diff;
+pub(super) mod diff;
+mod flows;
+mod kept;
 mod messaging;
 mod tenants;
 mod users;
 
 use std::collections::BTreeMap;
 
+use auth::Role;
 use mqtt::tenant;
 use serde::Serialize;
 
 use super::model::{Definitions, Entries, Section};
-use super::plan::{Action, Plan, Step};
+use super::plan::{Action, Kept, Plan, Step};
 use super::request::{Request, path};
-use super::snapshot;
 use super::source::{Problems, Source};
+use super::{irreversible, snapshot};
 use crate::args::ApplyArgs;
 use crate::client::Api;
 use crate::exit::Failure;
@@ -29,12 +32,14 @@ struct Planner<'a> {
     wanted: &'a Definitions,
     current: &'a Definitions,
     steps: Vec<Step>,
+    kept: Vec<Kept>,
     problems: Problems,
 }
 
 pub async fn plan(
     api: &Api,
     args: &ApplyArgs,
+    role: Option<Role>,
     source: &Source,
     wanted: &Definitions,
 ) -> Result<Plan, Failure> {
@@ -46,9 +51,19 @@ pub async fn plan(
         Section::Flows => wanted.schemas.is_some(),
         _ => false,
     };
-    let current = snapshot::read(api, wanted.tenant.clone(), is_needed).await?;
-    let mut planner =
-        Planner { api, args, wanted, current: &current, steps: Vec::new(), problems: Problems::default() };
+    let mut current = snapshot::read(api, wanted.tenant.clone(), is_needed).await?;
+    if role == Some(Role::Reviewer) {
+        flows::reveal_unchanged(api, wanted, &mut current).await?;
+    }
+    let mut planner = Planner {
+        api,
+        args,
+        wanted,
+        current: &current,
+        steps: Vec::new(),
+        kept: Vec::new(),
+        problems: Problems::default(),
+    };
     planner.tenants().await?;
     planner.user_quotas();
     planner.schemas();
@@ -60,8 +75,18 @@ pub async fn plan(
     planner.groups();
     // Last, so that no new user can publish before its storage, quotas and rules exist.
     planner.users().await?;
-    source.report(planner.problems)?;
-    Plan::new(api, planner.steps).await
+    source.report(std::mem::take(&mut planner.problems))?;
+    for step in &mut planner.steps {
+        if step.action == Action::Create && tenant::split_name(&step.name).is_some() {
+            step.irreversible.push(irreversible::TENANT_ENTRY.to_owned());
+        }
+    }
+    planner.unlisted_entries();
+    // Other roles can read only some sections.
+    if matches!(role, Some(Role::Admin | Role::Reviewer)) {
+        planner.absent_sections().await;
+    }
+    Plan::new(api, planner.steps, planner.kept).await
 }
 
 impl Planner<'_> {
@@ -79,21 +104,11 @@ impl Planner<'_> {
         current: &'e Entries<T>,
     ) -> Vec<(Step, &'e T)> {
         let mut removals = Vec::new();
-        let mut kept = Vec::new();
         for (name, old) in current.iter().flatten() {
             if self.prunes(wanted, name) {
                 let requests = vec![Request::Delete(path(section, name))];
                 removals.push((Step { requests, ..Step::new(Action::Remove, section, name) }, old));
-            } else if self.args.prune && is_unlisted(wanted, name) {
-                kept.push(name);
             }
-        }
-        if !kept.is_empty() {
-            out::say(&format!(
-                "note: a tenant's {} are pruned only with --tenant: keeping {}",
-                section.key(),
-                abridge(&kept)
-            ));
         }
         removals
     }
@@ -148,7 +163,7 @@ fn upserts<'e, T: Serialize>(
     upserts
 }
 
-fn abridge(names: &[&String]) -> String {
+pub(super) fn abridge(names: &[&String]) -> String {
     let shown: Vec<_> = names.iter().take(NAMES_SHOWN_MAX).map(|name| out::escaped(name)).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),

@@ -12,6 +12,7 @@ use crate::definitions::plan::Step;
 use crate::definitions::quantity::QuotaTable;
 use crate::definitions::request::{Request, path};
 use crate::exit::Failure;
+use crate::out;
 
 impl Planner<'_> {
     pub(super) async fn tenants(&mut self) -> Result<(), Failure> {
@@ -27,6 +28,10 @@ impl Planner<'_> {
         }
         for (step, _) in self.removals(Section::Tenants, &wanted.tenants, &current.tenants) {
             self.check_tenant_is_empty(&step.name).await?;
+            out::say(&format!(
+                "warning: removing the tenant {} invalidates its tokens for good, even if it is created again",
+                step.name
+            ));
             self.steps.push(step);
         }
         let tenants = self.outcome(&wanted.tenants, &current.tenants);

@@ -5,22 +5,19 @@
 
 use std::collections::BTreeSet;
 
-use api::settings::{BatchUser, USER_BATCH_MAX, UserBatchRequest, UserBatchResult};
+use api::settings::{BatchUser, LOCKED_HASH, USER_BATCH_MAX, UserBatchRequest, UserBatchResult};
+use auth::Role;
 use import::Credential;
 use serde_json::json;
 
 use super::{Planner, abridge, find};
+use crate::definitions::irreversible;
 use crate::definitions::model::{Section, UserSpec};
 use crate::definitions::plan::{Action, Step};
 use crate::definitions::request::Request;
 use crate::exit::{Exit, Failure};
 use crate::users::{FirstUser, password_as_text, text_password};
 use crate::{out, password};
-
-/// An all-zero Argon2id digest, so logging in would take a preimage. It is stored in clusters and identifies their
-/// locked users: never change it.
-const LOCKED_HASH: &str =
-    "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 impl Planner<'_> {
     pub(super) async fn users(&mut self) -> Result<(), Failure> {
@@ -38,6 +35,16 @@ impl Planner<'_> {
             }
             if !unlocked.contains(name) || self.args.update_passwords {
                 self.set_password(&mut step, user);
+            }
+            if !exists(name) && wanted.prune.keeps_user(name) {
+                step.irreversible.push(irreversible::PROTECTED_USER.to_owned());
+            } else if exists(name) && !step.details.is_empty() {
+                let effect = if unlocked.contains(name) {
+                    irreversible::PASSWORD_UPDATE
+                } else {
+                    irreversible::UNLOCK
+                };
+                step.irreversible.push(effect.to_owned());
             }
             if !unlocked.contains(name) && !user.has_password() {
                 locked.push(name);
@@ -60,15 +67,25 @@ impl Planner<'_> {
             && let Some(first) = FirstUser::check(self.api).await?
         {
             first.warn(wanted.acl.as_ref().map_or(&[], |acl| &acl.rules));
+            if first.may_restrict()
+                && let Some(step) = self.steps.iter_mut().find(|step| step.section == Section::Users)
+            {
+                step.irreversible.push(irreversible::FIRST_USER.to_owned());
+            }
         }
-        self.prune_users(listed.is_empty());
-        Ok(())
+        self.prune_users(listed.is_empty()).await
     }
 
-    /// Those of `names` that are not locked. The API never returns a hash, but a dry run reports which ones differ.
+    /// The users in `names` that are not locked. Nodes before 0.4 do not say, but a dry run reports whose hash differs.
     async fn with_password(&self, names: &[&String]) -> Result<BTreeSet<String>, Failure> {
+        let is_locked = |name: &str| find(&self.current.users, name).is_some_and(|user| user.is_locked);
+        let candidates: Vec<_> = names.iter().copied().filter(|name| !is_locked(name)).collect();
+        // A reviewer may not make the dry run, and its key proves that the node is new enough.
+        if self.role == Some(Role::Reviewer) {
+            return Ok(candidates.into_iter().cloned().collect());
+        }
         let mut unlocked = BTreeSet::new();
-        for batch in names.chunks(USER_BATCH_MAX) {
+        for batch in candidates.chunks(USER_BATCH_MAX) {
             unlocked.extend(create_locked(batch, true).send::<UserBatchResult>(self.api).await?.existing);
         }
         Ok(unlocked)
@@ -99,16 +116,31 @@ impl Planner<'_> {
         }
     }
 
-    fn prune_users(&mut self, lists_none: bool) {
+    async fn prune_users(&mut self, lists_none: bool) -> Result<(), Failure> {
         let Self { wanted, current, .. } = *self;
+        let users: Vec<_> =
+            wanted.users.iter().chain(&current.users).flatten().map(|(name, _)| name).collect();
+        for pattern in wanted.prune.unused_patterns(&users) {
+            out::say(&format!(
+                "warning: prune.keep_users: {pattern:?} matches no user; each item is one name, or a prefix and *"
+            ));
+        }
         let mut removals = self.removals(Section::Users, &wanted.users, &current.users);
-        removals.retain(|(_, user)| !user.is_generated);
+        removals.retain(|(step, user)| !user.is_generated && !wanted.prune.keeps_user(&step.name));
         if lists_none && !removals.is_empty() && removals.len() == current.users.iter().flatten().count() {
             let message =
                 "pruning every user can turn authentication off: list one, or use `rookery users rm`";
             self.problems.add(Section::Users, "", message);
         }
-        self.steps.extend(removals.into_iter().map(|(step, _)| step));
+        let names: Vec<_> = removals.iter().map(|(step, _)| &step.name).collect();
+        let unlocked = self.with_password(&names).await?;
+        for (mut step, _) in removals {
+            if unlocked.contains(&step.name) {
+                step.irreversible.push(irreversible::PASSWORD_REMOVAL.to_owned());
+            }
+            self.steps.push(step);
+        }
+        Ok(())
     }
 }
 
