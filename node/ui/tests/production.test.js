@@ -113,8 +113,9 @@ describe('a production configuration', () => {
   });
 
   test('an alarm leads to its clients, and has a history', async () => {
-    await visit('');
-    const alarm = item('denied by the ACL');
+    await visit('events/alarms');
+    const alarms = page.getByRole('region', { name: 'Alarms' }).getByRole('listitem');
+    const alarm = alarms.filter({ hasText: 'denied by the ACL' });
     assert.doesNotMatch(await alarm.innerText(), /rookery |logs/);
     await alarm.getByRole('link', { name: 'View denied publishes' }).click();
     await item('×500').getByRole('link', { name: 'noisy' }).waitFor();

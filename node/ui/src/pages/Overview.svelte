@@ -20,22 +20,28 @@
   let connecting = $state(false);
 </script>
 
+<!-- Below the charts if alarms already take the space above them. -->
+{#snippet firstClient()}
+  {#if sum(nodes, 'clients') === 0}
+    <Panel title={t.connect}>
+      <div class="stack">
+        <p>{t.connectFirst}</p>
+        <Connect />
+      </div>
+    </Panel>
+  {/if}
+{/snippet}
+
 <Page title={t.title} {lead}>
   {#snippet actions()}
     <Button onclick={() => (connecting = true)}>{t.connect}</Button>
   {/snippet}
   {#if live.now}
     <Figures now={live.now} />
-    {#if live.now.alarms.length > 0}<Alarms alarms={live.now.alarms} />{/if}
-    {#if sum(nodes, 'clients') === 0}
-      <Panel title={t.connect}>
-        <div class="stack">
-          <p>{t.connectFirst}</p>
-          <Connect />
-        </div>
-      </Panel>
-    {/if}
+    {#if live.now.alarms.length > 0}<Alarms alarms={live.now.alarms} brief />{/if}
+    {#if live.now.alarms.length <= 1}{@render firstClient()}{/if}
     <Charts {nodes} />
+    {#if live.now.alarms.length > 1}{@render firstClient()}{/if}
     <Nodes {nodes} kept={live.now.cluster} />
     {#if live.now.archive}<Archive archive={live.now.archive} />{/if}
   {/if}

@@ -100,6 +100,13 @@ function live() {
       caused_by: 'node_down',
     });
   }
+  for (let at = 0; mode === 'alarms' && at < 30; at++) {
+    const subject = `thumbnails-${'x'.repeat(at === 0 ? 200 : 0)}${at}`;
+    alarms.push({
+      ...{ severity: at === 29 ? 'critical' : 'warning', code: 'queue_dead_letters', node: null, subject },
+      ...{ value: 2, text: `work queue ${subject} has 2 dead letters`, help: 'redrive or purge them' },
+    });
+  }
   const cluster = { sessions: mode === 'empty' ? 0 : 20_114, retained_messages: 3210, queued_messages: 40 };
   const upkeep = mode === 'empty' ? {} : { next_expiry: expiries[0], last_backup_ms: Date.now() - 2e7 };
   return { at_ms: Date.now(), cluster, nodes, alarms, ...upkeep };
