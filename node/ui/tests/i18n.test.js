@@ -18,8 +18,8 @@ const KEPT = new Set(
 const TEXT_ATTRIBUTES = ['title', 'label', 'aria-label', 'alt', 'hint', 'lead', 'confirm'];
 
 function englishWords(text) {
-  // Commands are in backticks. Keys, topics and other syntax have punctuation or digits.
-  const tokens = text.replace(/`[^`]*`|\$\{\w+\}/g, '0').match(/[\w$%#+/=@-]+([.:][\w$/]+)*/g) ?? [];
+  // Commands are in backticks, placeholders in braces. Keys, topics and other syntax have punctuation or digits.
+  const tokens = text.replace(/`[^`]*`|\$?\{[?!]?[\w.]+\}/g, '0').match(/[\w$%#+/=@-]+([.:][\w$/]+)*/g) ?? [];
   return tokens.filter((token) => /^[A-Za-z]{2,}$/.test(token) && /[a-z]/.test(token) && !KEPT.has(token));
 }
 

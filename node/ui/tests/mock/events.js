@@ -14,6 +14,11 @@ const events = [
   event('refusal', 'tls', `${'meter'.repeat(40)}\u202e<img src=x>`, 'the client certificate is revoked'),
   event('drop', 'message_expired', '$share/workers/jobs/#', 'the message expired', { count: 31 }),
   event('admin', 'user_set', '', '{"name":"ann"}', { user: 'key deploy', error: 'there is no leader' }),
+  event('admin', 'ban_set', '', '{"client":"pump\\u202e7","for_ms":3600000,"reason":"floods"}', {
+    user: 'api',
+  }),
+  event('admin', 'users_set', '', '"3 users from a to c, replacing 1"', { user: 'api' }),
+  event('admin', 'user_renamed', '', '{"name":"ann"}', { user: 'api' }),
   event('alarm', 'queue_dead_letters', 'thumbnails', 'work queue thumbnails has 2 dead letters'),
 ];
 

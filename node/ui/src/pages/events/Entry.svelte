@@ -6,12 +6,15 @@
   import { Badge } from '../../lib/ui';
   import { alarmLinks } from '../overview/alarmLinks';
   import Reason from './Reason.svelte';
+  import { sentence } from './sentence';
   import type { LogEvent } from './types';
 
   let { event }: { event: LogEvent } = $props();
   const t = $derived(language.texts.events);
   const tones = { refusal: 'bad', denial: 'bad', drop: 'warn', alarm: 'warn', admin: 'quiet' } as const;
   const { kind, action, subject, first_ms, last_ms } = $derived(event);
+  const parts = $derived(sentence(event));
+  const hasText = $derived(!['{}', 'null', '""'].includes(event.text));
   const atMs = $derived(kind === 'alarm' ? first_ms : last_ms);
   const isClient = $derived(
     kind === 'drop' ? !/^\$(share|queue|stream|flow)\//.test(subject) : !action.endsWith('_throttled'),
@@ -30,7 +33,12 @@
           <code>{short(subject)}</code>
         {/if}
       {/if}
-      <strong>{t.actions[action] ?? action}</strong>
+      {#if parts}
+        <!-- prettier-ignore -->
+        <span>{#each parts as { text, isValue }, at (at)}{#if isValue}<code><bdi>{short(text, 200)}</bdi></code>{:else}{text}{/if}{/each}</span>
+      {:else}
+        <strong>{t.actions[action] ?? action}</strong>
+      {/if}
       {#if event.topics.length > 0}<code>{event.topics.map((topic) => short(topic)).join(', ')}</code>{/if}
       {#if kind === 'alarm'}
         {@const lasted = duration((last_ms - first_ms) / 1000)}
@@ -41,10 +49,10 @@
         <Badge>×{number(event.count)}</Badge>
       {/if}
     </p>
-    {#if !['{}', 'null'].includes(event.text)}<p class:mono={kind === 'admin'}>
-        <Reason text={event.text} />
-      </p>{/if}
-    {#if event.error}<p class="error">{language.texts.common.failed}: <Reason text={event.error} /></p>{/if}
+    {#if !parts && hasText}<p><Reason text={event.text} /></p>{/if}
+    {#if event.error}
+      <p class="error">{parts ? '' : `${language.texts.common.failed}: `}<Reason text={event.error} /></p>
+    {/if}
     <p class="row soft">
       {#each kind === 'alarm' ? alarmLinks(action, subject, event.nodes[0]) : [] as [label, href] (href)}
         <a {href}>{language.texts.overview.links[label]}</a>
@@ -56,6 +64,12 @@
       <span>{event.nodes.join(', ')}</span>
       {#if atMs - first_ms >= 1000}<span>{t.since(time(first_ms))}</span>{/if}
     </p>
+    {#if parts && hasText}
+      <details class="soft">
+        <summary>{t.arguments}</summary>
+        <code>{action} {visible(event.text)}</code>
+      </details>
+    {/if}
   </div>
 </li>
 

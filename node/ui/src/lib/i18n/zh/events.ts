@@ -1,5 +1,6 @@
 import type en from '../en/events';
 import { actions } from './causes';
+import sentences from './sentences';
 
 const texts: typeof en = {
   title: '事件',
@@ -12,6 +13,7 @@ const texts: typeof en = {
   kinds: { refusal: '拒绝', denial: 'ACL 拒绝', drop: '丢弃', alarm: '告警', admin: '管理操作' },
   actions: {
     ...actions,
+    api_refused: 'API 请求被拒绝',
     no_quorum: '失去多数派',
     node_down: '节点离线',
     quorum_at_risk: '多数派告急',
@@ -60,6 +62,11 @@ const texts: typeof en = {
     failover_not_ready: '故障切换未就绪',
     failover_degraded: '备用集群降级',
   },
+  sentences,
+  userBatch: '保存 {count} 个用户（{first} 至 {last}）[，其中替换 {replaced} 个{?replaced}]',
+  done: (template) => `已${template}`,
+  failed: (template) => `未能${template}`,
+  arguments: '参数',
   range: '时间范围',
   ranges: { 300: '5 分钟', 3600: '1 小时', 86400: '24 小时', 604800: '7 天' },
   user: '用户',
@@ -72,6 +79,7 @@ const texts: typeof en = {
   alarmsLead: '当前告警，以及每次告警的持续时段。',
   searchAlarms: '告警代码、节点、队列或数据流',
   noAlarms: '当前没有告警',
+  allAlarms: (count) => `查看全部 ${count} 条告警`,
   history: '历史记录',
   active: (time) => `已持续 ${time}`,
   cleared: (time) => `已恢复，持续 ${time}`,
