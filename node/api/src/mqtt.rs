@@ -38,6 +38,8 @@ const CLIENTS_MAX: usize = 500;
 /// The subprotocol that asks for a watch. Browsers cannot set headers on a WebSocket, so a dot and the bearer token in
 /// base64url may follow it.
 const WATCH_PROTOCOL: &str = "rookery.watch";
+/// The subprotocol of a watch that logs in with MQTT credentials.
+const PASSIVE_PROTOCOL: &str = "rookery.passive";
 /// How often a watch's credential is checked.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,6 +48,11 @@ pub(super) fn watch_token(headers: &HeaderMap) -> Option<&str> {
     text(headers, header::SEC_WEBSOCKET_PROTOCOL)?
         .split(',')
         .find_map(|offered| offered.trim().strip_prefix(WATCH_PROTOCOL))
+}
+
+fn is_passive(headers: &HeaderMap) -> bool {
+    text(headers, header::SEC_WEBSOCKET_PROTOCOL)
+        .is_some_and(|offered| offered.split(',').any(|protocol| protocol.trim() == PASSIVE_PROTOCOL))
 }
 
 /// Moves a watch's token to where the guard expects it.
@@ -182,6 +189,7 @@ fn upgrade(
         address,
         listener: LISTENER,
         is_observer,
+        is_watch: is_observer || is_passive(request.headers()),
         is_encrypted: node.config().api.tls_files().is_some(),
     };
     let place = request.extensions().get::<ConnectionPermit>().cloned();
@@ -254,9 +262,7 @@ mod tests {
     use crate::testing::{Here, REMOTE, call};
     use crate::{Access, router};
 
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_page_speaks_mqtt_with_its_own_server() {
-        let here = Here::serving().await;
+    async fn listen(here: &Here) -> (std::net::SocketAddr, tokio::task::AbortHandle) {
         let tcp = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = tcp.local_addr().expect("bound");
         let socket = AdminSocket::bind(&here.dir.path().join("test.sock")).expect("bound");
@@ -264,6 +270,13 @@ mod tests {
         answering.put(router(here.node.clone(), Access::default()));
         let serving =
             env::spawn(serve(ApiSockets { tcp, tls: None, socket }, answering, std::future::pending()));
+        (address, serving.abort_handle())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_page_speaks_mqtt_with_its_own_server() {
+        let here = Here::serving().await;
+        let (address, serving) = listen(&here).await;
         let mut request = format!("ws://{address}/mqtt").into_client_request().expect("a request");
         request.headers_mut().insert("Sec-WebSocket-Protocol", "mqtt".parse().expect("a value"));
         request.headers_mut().insert("Origin", format!("http://{address}").parse().expect("a value"));
@@ -278,6 +291,43 @@ mod tests {
         page.close(None).await.expect("closed");
         while call("GET", "/api/v1/clients/page").status(&here).await != 404 {
             tokio::task::yield_now().await;
+        }
+        serving.abort();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_watch_takes_nothing_from_consumers() {
+        let here = Here::serving().await;
+        let (address, serving) = listen(&here).await;
+        let connect = async |protocols: &str, id: &str, expiry_s: u8| {
+            let mut request = format!("ws://{address}/mqtt").into_client_request().expect("a request");
+            request.headers_mut().insert("Sec-WebSocket-Protocol", protocols.parse().expect("a value"));
+            let (mut page, _) = tokio_tungstenite::connect_async(request).await.expect("opened");
+            let head = b"\0\x04MQTT\x05\0\0\x3c\x05\x11\0\0\0";
+            let body = [&head[..], &[expiry_s, 0, id.len() as u8], id.as_bytes()].concat();
+            page.send(Message::binary([&[0x10, body.len() as u8], &body[..]].concat())).await.expect("sent");
+            let code = page.next().await.expect("CONNACK").expect("a message").into_data()[3];
+            (page, code)
+        };
+        let (_consumer, code) = connect("mqtt", "page-consumer", 60).await;
+        assert_eq!(code, 0);
+        for (protocols, id) in [("mqtt, rookery.watch", "page-1"), ("mqtt, rookery.passive", "page-2")] {
+            assert_eq!(
+                connect(protocols, "page-consumer", 0).await.1,
+                0x85,
+                "{protocols}: another's session"
+            );
+            assert_eq!(connect(protocols, id, 60).await.1, 0x85, "{protocols}: a session of its own");
+            let (mut page, _) = connect(protocols, id, 0).await;
+            for (filter, code) in [("$share/g/a", 0x9E), ("$queue/a", 0x9E), ("$worker/a/#", 0x9E), ("a", 1)]
+            {
+                let body = [&[0, 1, 0, 0, filter.len() as u8], filter.as_bytes(), &[1]].concat();
+                page.send(Message::binary([&[0x82, body.len() as u8], &body[..]].concat()))
+                    .await
+                    .expect("sent");
+                let suback = page.next().await.expect("SUBACK").expect("a message").into_data();
+                assert_eq!(suback.last(), Some(&code), "{protocols}: {filter}");
+            }
         }
         serving.abort();
     }

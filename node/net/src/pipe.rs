@@ -30,6 +30,8 @@ pub struct Piped {
     pub is_encrypted: bool,
     /// See [`Transport::is_observer`].
     pub is_observer: bool,
+    /// See [`Transport::is_watch`].
+    pub is_watch: bool,
 }
 
 struct PipeTransport {
@@ -83,6 +85,10 @@ impl Transport for PipeTransport {
 
     fn is_encrypted(&self) -> bool {
         self.from.is_some_and(|from| from.is_encrypted)
+    }
+
+    fn is_watch(&self) -> bool {
+        self.from.is_some_and(|from| from.is_watch)
     }
 
     fn is_observer(&self) -> bool {

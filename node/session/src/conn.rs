@@ -261,6 +261,11 @@ impl Conn {
         self.transport.address()
     }
 
+    /// See [`Transport::is_watch`].
+    pub fn is_watch(&self) -> bool {
+        self.transport.is_watch()
+    }
+
     /// See [`Transport::is_observer`].
     pub fn is_observer(&self) -> bool {
         self.transport.is_observer()

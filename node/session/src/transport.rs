@@ -129,6 +129,11 @@ pub trait Transport: Send + Sync + 'static {
         false
     }
 
+    /// Whether the client only watches traffic, and must take no message from another consumer.
+    fn is_watch(&self) -> bool {
+        false
+    }
+
     /// Whether the client uses TLS to this node.
     fn is_encrypted(&self) -> bool {
         false

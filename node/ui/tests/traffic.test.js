@@ -176,17 +176,11 @@ describe('live traffic', () => {
   });
 
   test('refuses filters that would take messages from consumers', async () => {
-    for (const filter of [
-      '$share/workers/#',
-      '$queue/jobs',
-      '$worker/jobs/#',
-      '$stream/chat',
-      '$reader/chat/#',
-    ]) {
+    for (const filter of ['$share/workers/#', '$queue/jobs', '$worker/jobs/#']) {
       await page.getByLabel('Topics to watch').fill(filter);
       await press('Watch');
       await see('Use a plain topic filter');
-      assert.ok(await page.getByText('not connected').isVisible());
+      await page.getByText('not connected').waitFor();
     }
   });
 

@@ -354,9 +354,14 @@ impl Authentication {
         if let Some(failure) = self.tenant_refusal(conn, request.client_id, user) {
             return Some(failure);
         }
+        // A watch leaves nothing behind, and neither resumes nor ends a consumer's session.
+        if conn.is_watch()
+            && (request.expiry_s != 0 || self.acl.node.state().sessions().has_session(request.client_id))
+        {
+            return Some(NOT_ITS_ID);
+        }
         if conn.is_observer() {
-            // A watch leaves nothing behind, and takes over no device's session.
-            return (request.expiry_s != 0 || !request.client_id.starts_with("page-")).then_some(NOT_ITS_ID);
+            return (!request.client_id.starts_with("page-")).then_some(NOT_ITS_ID);
         }
         let names = conn.namespace();
         if !self

@@ -9,7 +9,7 @@ use state::{READER_PREFIX, is_source};
 
 use super::Subscriptions;
 use super::quota::QUOTA_EXCEEDED;
-use super::sources::Refusal;
+use super::sources::{Refusal, is_of_queue};
 use crate::access::trace_event;
 use crate::admission::Reserved;
 use crate::index::filters::Filters;
@@ -83,6 +83,10 @@ impl Subscriptions {
         {
             conn.report_rejection("subscribe", Some(item.filter), &"the filter is invalid or too long");
             return Ok(ReasonCode::TopicFilterInvalid);
+        }
+        if conn.is_watch() && (is_shared(item.filter) || is_of_queue(item.filter)) {
+            let text = "a watch cannot join a shared subscription or a work queue: use a plain topic filter";
+            return Err(Refusal { code: ReasonCode::SharedSubscriptionsNotSupported, text: text.to_owned() });
         }
         // The reasons for refusing a reader or worker describe its stream or queue, so they need permission.
         let is_of_source = is_source(item.filter);

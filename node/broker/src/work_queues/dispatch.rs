@@ -210,7 +210,7 @@ impl Dispatch {
     /// An answer about a job that the connection does not hold, usually because the worker has reconnected. Only `done`
     /// counts then: anything else would affect another worker's attempt.
     async fn answer_unheld(&mut self, answer: &Answer, receipt: Receipt) {
-        if !self.acl.read_access(&receipt.conn).answer(&answer.queue).0 {
+        if receipt.conn.is_watch() || !self.acl.read_access(&receipt.conn).answer(&answer.queue).0 {
             let filter = format!("{WORKER_PREFIX}{}/#", answer.queue);
             self.acl.note_denied(&receipt.conn, Ask::Subscribe { filter: &filter, qos: QoS::AtLeastOnce });
             self.node.drops.publish(&receipt.conn, DropReason::Denied, None);

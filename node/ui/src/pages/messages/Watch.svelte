@@ -7,12 +7,14 @@
   import MqttFailure from './MqttFailure.svelte';
   import { tester } from './tester.svelte';
   import { LEVELS_MAX, TOPIC_LENGTH_MAX } from './traffic';
-  import { BYTES_PER_S_MAX, MESSAGES_PER_S_MAX, isConsuming, watcher } from './watcher.svelte';
+  import { BYTES_PER_S_MAX, MESSAGES_PER_S_MAX, watcher } from './watcher.svelte';
 
   let { selected }: { selected: string | null } = $props();
   const t = $derived(language.texts.messages);
   const view = $derived(watcher.view);
   const off = $derived(watcher.state === 'off');
+  // 0x9E is how the node refuses a filter that would take messages from their consumers.
+  const isConsuming = $derived(watcher.trouble?.code === 0x9e);
   let filter = $state('#');
   let showLogin = $state(false);
   const warnings = $derived(
@@ -28,14 +30,14 @@
 
   $effect(() => view.traffic.select(selected));
   $effect(() => {
-    if (watcher.trouble?.kind === 'refused') showLogin = true;
+    if (watcher.trouble?.kind === 'refused' && !isConsuming) showLogin = true;
   });
   onDestroy(() => watcher.reset());
 
   function toggle(event: SubmitEvent) {
     event.preventDefault();
     if (!off) watcher.stop();
-    else if (!isConsuming(filter)) watcher.start(filter);
+    else watcher.start(filter);
   }
 </script>
 
@@ -55,12 +57,12 @@
         class="mono"
         required
         readonly={!off}
-        error={isConsuming(filter) ? t.live.consuming : undefined}
+        error={isConsuming ? t.live.consuming : undefined}
         bind:value={filter}
       />
       <Button type="submit" look={off ? 'main' : 'plain'}>{off ? t.live.start : t.live.stop}</Button>
     </div>
-    {#if watcher.trouble}<MqttFailure error={watcher.trouble} />{/if}
+    {#if watcher.trouble && !isConsuming}<MqttFailure error={watcher.trouble} />{/if}
     {#each warnings as warning, at (at)}<p class="warning" role="status">{warning}</p>{/each}
     {#if off}
       <details bind:open={showLogin}>

@@ -13,10 +13,6 @@ export const MESSAGES_PER_S_MAX = 10_000;
 export const BYTES_PER_S_MAX = 8 * 1024 * 1024;
 const HIDDEN_TIMEOUT_MS = 5 * 60_000;
 
-/** Subscribing to these would take messages from their consumers, or replay old ones. */
-export const isConsuming = (filter: string): boolean =>
-  /^\$(share|queue|worker|stream|reader|flow)\//.test(filter);
-
 function asLevel({ topic, children }: TopicTraffic): Level {
   const level = topic.slice(topic.lastIndexOf('/') + 1);
   return { level, topic, retained: false, subscribed: false, more: children.size > 0 };
@@ -99,7 +95,7 @@ class Watcher extends MqttConnection {
 
   /** Browsers cannot set headers on a WebSocket, so an administrator's token travels as a subprotocol. */
   protected override subprotocols(): string[] {
-    if (this.username || this.password || !session.mayInCluster('admin')) return [];
+    if (this.username || this.password || !session.mayInCluster('admin')) return ['rookery.passive'];
     if (!connection.key) return ['rookery.watch'];
     const token = btoa(connection.key).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
     return [`rookery.watch.${token}`];

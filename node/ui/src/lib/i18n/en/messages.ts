@@ -155,7 +155,7 @@ export default {
     credentials: 'MQTT credentials',
     adminHint: 'An admin needs none. Enter them to watch as that user, subject to the ACL.',
     aclHint: 'The ACL must allow subscribing to the whole filter.',
-    consuming: 'Use a plain topic filter. This one would consume or replay messages.',
+    consuming: 'Use a plain topic filter. This one would take messages from their consumers.',
     topics: (count: string) => (count === '1' ? '1 topic' : `${count} topics`),
     perSecond: (rate: string) => `${rate} msg/s`,
     lastValue: 'Last value',

@@ -152,7 +152,7 @@ const texts: typeof en = {
     credentials: 'MQTT 凭据',
     adminHint: '管理员无需填写。填写后将以该用户的身份订阅，并受 ACL 限制。',
     aclHint: 'ACL 必须允许订阅整个过滤器。',
-    consuming: '请使用普通的主题过滤器。此过滤器会消费或回放消息。',
+    consuming: '请使用普通的主题过滤器。此过滤器会取走其他消费者的消息。',
     topics: (count) => `${count} 个主题`,
     perSecond: (rate) => `${rate} 条/秒`,
     lastValue: '最新值',
