@@ -52,6 +52,7 @@ impl Broker {
         spawn_when_serving(node, stop, self.clone().maintain());
         spawn_when_serving(node, stop, EarlyWorkers(self.subscriptions.clone()).run());
         spawn_when_serving(node, stop, self.queues.suspensions.clone().run());
+        spawn_when_serving(node, stop, self.queues.withholding.clone().run(self.queues.clone()));
         spawn_when_serving(node, stop, end_denied_replays(node.clone(), self.acl.clone()));
         spawn_when_serving(node, stop, self.streams.clone().run());
         spawn_when_serving(node, stop, self.work_queues.clone().run());

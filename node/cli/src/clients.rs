@@ -337,7 +337,10 @@ fn describe(client: &ClientInfo) -> String {
     let throttled = connection.throttled.as_ref().map(|throttled| {
         ("throttled", format!("waiting {} ms for {}", throttled.for_ms, throttled.resource))
     });
+    let withheld = (client.withheld > 0)
+        .then(|| ("withheld", format!("{} of the queued messages, denied by the ACL", client.withheld)));
     rows.iter()
+        .chain(&withheld)
         .chain(&throttled)
         .map(|(name, value)| format!("{name:<14} {}\n", out::printable(value)))
         .collect()

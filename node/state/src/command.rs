@@ -205,6 +205,19 @@ pub enum Command {
         filter: Box<str>,
         suspend: bool,
     },
+    /// Sets aside the deliveries at these positions, which the ACL denies.
+    Withhold {
+        client: Arc<str>,
+        incarnation: Incarnation,
+        positions: Vec<QueueSeq>,
+        acl: crate::AclDigest,
+    },
+    /// Returns a session's withheld deliveries to the front of its queue. The owner has sent nothing from `sent` on.
+    Readmit {
+        client: Arc<str>,
+        incarnation: Incarnation,
+        sent: QueueSeq,
+    },
     /// Proposed only for tenants and for users with quotas.
     Usage(crate::UsageReport),
     Births(crate::BirthBatch),

@@ -20,6 +20,8 @@ impl<T> Default for Sparse<T> {
 }
 
 impl<T: Vacant> Sparse<T> {
+    pub(crate) const EMPTY: Self = Self(None);
+
     /// Frees the value if the change leaves it empty.
     #[inline]
     pub(crate) fn edit<R>(&mut self, change: impl FnOnce(&mut T) -> R) -> R {

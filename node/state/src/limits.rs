@@ -181,6 +181,10 @@ pub const FLOW_HOLES_MAX: usize = 16_384;
 /// The positions that an inbound flow remembers: 4,096, twice what the center can redeliver.
 pub const DOWNLINK_POSITIONS_BYTES: usize = 256 << 10;
 
+/// What a session may have withheld. Each message has an entry in memory, and the disk budget cannot evict it.
+pub const WITHHELD_MAX: Size = Size { messages: 100_000, bytes: 64 << 20 };
+/// As [`WITHHELD_MAX`], while a node reports [`Pressure`](crate::Pressure).
+pub const WITHHELD_UNDER_PRESSURE: Size = Size { messages: 1_000, bytes: 1 << 20 };
 /// What a session or a shared subscription holds in memory while a node reports memory [`Pressure`](crate::Pressure).
 pub const UNDER_PRESSURE: Size = Size { messages: 32, bytes: 16 << 10 };
 

@@ -69,6 +69,9 @@ pub struct ClientInfo {
     pub queued: u64,
     /// Size of a persistent session's queue.
     pub queued_bytes: u64,
+    /// The part of `queued` that is withheld until the ACL allows it.
+    #[serde(default)]
+    pub withheld: u64,
     /// Messages dropped because the persistent session's queue was full, plus other drops since the client connected.
     #[serde(default)]
     pub dropped: u64,

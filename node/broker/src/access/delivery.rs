@@ -3,16 +3,19 @@
 //! A subscription that was authorized when it was made is not checked again, unless `auth.recheck_subscriptions` is set.
 //! But groups and the API subscribe persistent sessions in the replicated state, which cannot evaluate the ACL: a client's
 //! own rules come with its credentials, and only the node of its connection has them. That node therefore checks each
-//! such delivery, and removes denied subscriptions at CONNECT and when the user's groups change. The check does not depend
-//! on the removal, so it also covers messages that were queued before it.
+//! such delivery. What the cluster's or the tenant's ACL denies may be a mistake, so the subscription stays and its messages
+//! are withheld. Other denied subscriptions are removed at CONNECT and when the user's groups change. The check does not
+//! depend on the removal, so it also covers messages that were queued before it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use auth::{Ask, Membership};
 use mqtt::QoS;
 use mqtt::topic::parse_share;
-use state::{FeedId, Maker, QueuedDelivery, Subscription, is_source};
+use state::{AclDigest, FeedId, Maker, QueuedDelivery, Subscription, is_source};
 
 use super::read::{ReadAccess, StreamGrant};
 
@@ -87,11 +90,55 @@ impl ReadAccess<'_> {
     }
 
     fn grant_of_feed(&self, feed: FeedId, qos: QoS) -> Option<StreamGrant> {
-        let name = {
-            let state = self.acl.node.state();
-            state.streams().iter().find(|(_, stream)| stream.feed == feed).map(|(name, _)| name.clone())
+        self.stream_grant(&self.stream_name(feed)?, None, qos)
+    }
+
+    fn stream_name(&self, feed: FeedId) -> Option<Arc<str>> {
+        let state = self.acl.node.state();
+        state.streams().iter().find(|(_, stream)| stream.feed == feed).map(|(name, _)| name.clone())
+    }
+
+    /// Whether a denied entry of the queue is kept until the ACL allows it. A shared subscription takes its message back
+    /// instead, and a reader that may read part of a stream skips the rest.
+    pub fn withholds(&self, item: &QueuedDelivery) -> bool {
+        let is_wholly_denied = |feed| {
+            self.stream_name(feed).is_some_and(|name| self.stream_grant(&name, None, item.qos).is_none())
         };
-        self.stream_grant(&name?, None, qos)
+        item.share.is_none()
+            && self.outlasts_denial(item.message.topic(), item.qos)
+            && item.stream.is_none_or(is_wholly_denied)
+    }
+
+    /// Whether the session keeps a denied subscription or message. No change of the ACL overrides the client's own rules.
+    fn outlasts_denial(&self, filter: &str, qos: QoS) -> bool {
+        if !self.client.is_persistent() || self.acl.rechecks_subscriptions() {
+            return false;
+        }
+        let (is_allowed, rule) = self.subscription(filter, qos);
+        let is_own = self.client.principal().zip(rule).is_some_and(|(own, rule)| own.rules.0.contains(&rule));
+        (is_allowed || !is_own) && self.acl.node.state().cluster().can_withhold()
+    }
+
+    /// A digest of all that the ACL's decisions about this client depend on. While it stays the same, on any connection and
+    /// node, withheld messages need no second look.
+    pub fn digest(&self) -> AclDigest {
+        let policy = self.acl.policy();
+        let conn = self.client;
+        let mut hasher = DefaultHasher::new();
+        let tenant_rules = conn.tenant().and_then(|tenant| policy.tenant_rules.get(tenant.name()));
+        (policy.rules_revision, tenant_rules.map(|(_, revision)| revision)).hash(&mut hasher);
+        (policy.permits_unmatched(), self.acl.rechecks_subscriptions()).hash(&mut hasher);
+        if policy.needs_address(conn.tenant()) {
+            conn.address().map(|address| address.ip()).hash(&mut hasher);
+        }
+        if let Some(principal) = conn.principal() {
+            (&principal.name, &principal.common_name).hash(&mut hasher);
+            principal.rules.0.iter().for_each(|rule| rule.to_string().hash(&mut hasher));
+            if self.acl.has_group_rules(conn) {
+                self.acl.node.state().cluster().groups_of(&principal.name).hash(&mut hasher);
+            }
+        }
+        hasher.finish()
     }
 
     /// Whether a subscription of a persistent session may be sent its retained messages or `$SYS` values.
@@ -111,11 +158,12 @@ impl ReadAccess<'_> {
             && (self.can_subscribe(inner, qos) || !self.allows(Ask::SubscribePart { filter: inner, qos }))
     }
 
-    /// The filters to unsubscribe: the `obsolete` ones, those that the server has made and the ACL denies, and those of
-    /// the client's own that only a membership allowed.
+    /// The filters to unsubscribe: the `obsolete` ones, those that only a membership allowed, and those that the server has
+    /// made and that do not outlast a denial. `denied`: the filters that the server wants, but the ACL has refused.
     pub fn filters_to_remove(
         &self,
         obsolete: Vec<Box<str>>,
+        denied: &BTreeSet<Box<str>>,
         clean_subscriptions: impl FnOnce() -> Vec<Subscription>,
     ) -> Vec<Box<str>> {
         let (acl, conn) = (self.acl, self.client);
@@ -141,9 +189,17 @@ impl ReadAccess<'_> {
             } else if needs_membership && has_backlog {
                 // Without the subscription, `permits_persistent` would take its backlog for that of a former member.
                 remove.remove(&filter);
+            } else if remove.contains(&filter) && denied.contains(&filter) {
+                if self.outlasts_denial(&filter, options.qos) {
+                    remove.remove(&filter);
+                }
             } else if !remove.contains(&filter) && !self.subscription(&filter, options.qos).0 {
                 acl.note_denied(conn, Ask::Subscribe { filter: &filter, qos: options.qos });
-                remove.insert(filter);
+                // Leaving a group ends its subscriptions, so a `${group}` rule matches one that remains only by chance.
+                let has_left = needs_membership && options.flags.maker() != Maker::Group;
+                if has_left || !self.outlasts_denial(&filter, options.qos) {
+                    remove.insert(filter);
+                }
             }
         }
         remove.into_iter().collect()

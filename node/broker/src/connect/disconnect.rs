@@ -71,6 +71,7 @@ impl DisconnectHandler {
             return;
         }
         self.queues.flush_session(conn);
+        self.queues.withholding.flush(conn);
         let (will, expiry_s) = will_and_expiry(why);
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { expiry_s, sent, ..Release::new(client.clone(), incarnation, will) };

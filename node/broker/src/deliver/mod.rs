@@ -8,6 +8,7 @@ mod progress;
 pub mod queue;
 pub mod retained;
 mod suspension;
+mod withholding;
 
 use std::sync::Arc;
 

@@ -12,6 +12,7 @@ use util::env;
 
 use super::progress::{Progress, SessionProgress};
 use super::suspension::Suspensions;
+use super::withholding::Withholding;
 use crate::access::Acl;
 use crate::access::delivery::LastStream;
 use crate::backlog::Backlogs;
@@ -30,6 +31,7 @@ pub(crate) struct SessionQueues {
     redeliver_refused: bool,
     progress: Progress,
     pub suspensions: Arc<Suspensions>,
+    pub withholding: Arc<Withholding>,
 }
 
 impl SessionQueues {
@@ -46,6 +48,7 @@ impl SessionQueues {
             redeliver_refused,
             progress: Progress::default(),
             suspensions: Suspensions::new(node, acl),
+            withholding: Withholding::new(node, acl),
         })
     }
 
@@ -69,7 +72,9 @@ impl SessionQueues {
             if page.has_backlog && from == first {
                 self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
-            if !self.deliver_page(&fence, conn, &page) {
+            let had_room = self.deliver_page(&fence, conn, &page);
+            self.withholding.propose(self, conn, &page);
+            if !had_room {
                 return None;
             }
             if page.needs_load {
@@ -110,7 +115,7 @@ impl SessionQueues {
         let mut items = page.items.as_slice();
         for seq in &page.expired {
             let (before, after) = items.split_at(items.partition_point(|item| item.seq < *seq));
-            if !self.deliver_items(fence, conn, before) {
+            if !self.deliver_items(fence, conn, page, before) {
                 return false;
             }
             if conn.queued().skip(*seq) {
@@ -121,26 +126,42 @@ impl SessionQueues {
             }
             items = after;
         }
-        self.deliver_items(fence, conn, items)
+        self.deliver_items(fence, conn, page, items)
     }
 
-    /// Sends the deliveries that the client's ACL allows, and drops the others. Returns whether there was room for all.
-    fn deliver_items(self: &Arc<Self>, fence: &Fence, conn: &Arc<Conn>, items: &[QueuedDelivery]) -> bool {
+    /// Sends the deliveries that the client's ACL allows, and withholds or drops the others. Returns whether all were taken.
+    fn deliver_items(
+        self: &Arc<Self>,
+        fence: &Fence,
+        conn: &Arc<Conn>,
+        page: &DeliveryPage,
+        items: &[QueuedDelivery],
+    ) -> bool {
         let (access, now_ms) = (self.acl.read_access(conn), self.node.clock.now_ms());
         let is_unrestricted = items.is_empty() || access.is_unrestricted();
-        if is_unrestricted && items.iter().all(|item| item.reader.is_none()) {
+        let is_plain = is_unrestricted && items.iter().all(|item| item.reader.is_none());
+        if is_plain && !self.withholding.is_outdated(conn, page) {
             return conn.queued().deliver(fence, items, now_ms) == items.len();
         }
         let _batch = session::WriteBatch::begin();
         let send =
             |item: &QueuedDelivery| conn.queued().deliver(fence, std::slice::from_ref(item), now_ms) == 1;
+        let send_permitted = |item: &QueuedDelivery| {
+            !self.withholding.would_overtake(conn, page, item.seq)
+                && send(with_reader_topic(item).as_ref().unwrap_or(item))
+        };
         let (mut last_stream, mut last_share) = (LastStream::default(), None::<(&str, bool)>);
         // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
         items.iter().all(|item| {
             if is_unrestricted || item.received || access.permits_queued(item, &mut last_stream) {
-                return send(with_reader_topic(item).as_ref().unwrap_or(item));
+                return send_permitted(item);
             }
             if item.dup && item.qos == QoS::ExactlyOnce && item.share.is_none() {
+                if access.withholds(item) && self.withholding.can_pin(conn, item) {
+                    // It must keep its packet ID, so it stays in the window for the next connection.
+                    conn.queued().skip(item.seq);
+                    return true;
+                }
                 // Only a PUBREL releases a packet id that the client may hold.
                 let is_new = item.seq >= conn.queued().next_seq();
                 let is_sent = send(&QueuedDelivery { received: true, ..item.clone() });
@@ -148,6 +169,15 @@ impl SessionQueues {
                     conn.deliveries().count_denied(&item.message.borrow());
                 }
                 return is_sent;
+            }
+            if access.withholds(item) {
+                // The digest must not be newer than the decision, or a change in between would go unnoticed.
+                let acl = access.digest();
+                if access.permits_queued(item, &mut LastStream::default()) {
+                    return send_permitted(item);
+                }
+                self.withholding.withhold(conn, item, acl);
+                return true;
             }
             if conn.queued().skip(item.seq) {
                 let returns_to_group = item.share.as_deref().is_some_and(|share| {

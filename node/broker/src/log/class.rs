@@ -92,6 +92,8 @@ impl Traits {
             }
             Command::Forget { .. }
             | Command::Progress { .. }
+            | Command::Withhold { .. }
+            | Command::Readmit { .. }
             | Command::Spill { .. }
             | Command::Draw { .. } => Cleanup.plain(),
             Command::Discard(_) | Command::PurgeSession { .. } => Cleanup.awaited(),

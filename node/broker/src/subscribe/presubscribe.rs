@@ -4,7 +4,7 @@
 //! CONNACK waits in the outbox until they are live, like SUBACK: a message that is published after a client has
 //! its CONNACK reaches it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -149,13 +149,13 @@ impl Presubscriptions {
     }
 
     fn presubscribe_to(&self, conn: &Arc<Conn>, wanted: Vec<Subscription>, done: Done) {
-        let wanted = self.permitted_of(conn, wanted);
+        let (wanted, denied) = self.permitted_of(conn, wanted);
         if !conn.is_persistent() {
             return self.subscriptions.change(conn, wanted, Vec::new(), done);
         }
         let (add, obsolete) =
             self.node.state().sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed);
-        let remove = self.filters_to_remove(conn, obsolete);
+        let remove = self.filters_to_remove(conn, obsolete, &denied);
         self.subscriptions.change(conn, add, remove, done);
     }
 
@@ -171,7 +171,7 @@ impl Presubscriptions {
         self.node.spawn(move || {
             let node = this.node.clone();
             PendingChange::of_client(&node, &conn, add.iter().map(|s| &*s.filter)).run(move || {
-                let add = this.permitted_of(&conn, add);
+                let (add, _) = this.permitted_of(&conn, add);
                 this.subscriptions.change(&conn, add, remove, Box::new(|| {}));
             });
         });
@@ -183,7 +183,7 @@ impl Presubscriptions {
         let this = self.clone();
         self.node.spawn(move || {
             if conn.is_persistent() {
-                let remove = this.filters_to_remove(&conn, Vec::new());
+                let remove = this.filters_to_remove(&conn, Vec::new(), &BTreeSet::new());
                 return this.subscriptions.change(&conn, Vec::new(), remove, Box::new(|| {}));
             }
             let add = this.leave_groups(&conn);
@@ -206,23 +206,29 @@ impl Presubscriptions {
 
     /// Removes what a clean session may no longer have, which must not wait for a turn. Returns what it lacks of its groups.
     fn leave_groups(&self, conn: &Arc<Conn>) -> Vec<Subscription> {
-        let mut add = self.permitted_of(conn, self.group_subscriptions(conn));
+        let (mut add, _) = self.permitted_of(conn, self.group_subscriptions(conn));
         let present: Vec<Subscription> = self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
         // A member of many groups has thousands of both.
         let wanted = filters_of(&add);
         let subscribed = filters_of(&present);
         let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
         let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
-        let remove = self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect());
+        let remove =
+            self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect(), &BTreeSet::new());
         add.retain(|wanted| !subscribed.contains(&*wanted.filter));
         self.subscriptions.change(conn, Vec::new(), remove, Box::new(|| {}));
         add
     }
 
     /// See [`ReadAccess::filters_to_remove`](crate::access::read::ReadAccess::filters_to_remove).
-    fn filters_to_remove(&self, conn: &Arc<Conn>, obsolete: Vec<Box<str>>) -> Vec<Box<str>> {
+    fn filters_to_remove(
+        &self,
+        conn: &Arc<Conn>,
+        obsolete: Vec<Box<str>>,
+        denied: &BTreeSet<Box<str>>,
+    ) -> Vec<Box<str>> {
         let clean = || self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
-        self.acl.read_access(conn).filters_to_remove(obsolete, clean)
+        self.acl.read_access(conn).filters_to_remove(obsolete, denied, clean)
     }
 
     fn group_subscriptions(&self, conn: &Conn) -> Vec<Subscription> {
@@ -284,17 +290,22 @@ impl Presubscriptions {
         wanted
     }
 
-    /// The subscriptions that the rules and the limits of the client allow.
-    fn permitted_of(&self, conn: &Conn, mut wanted: Vec<Subscription>) -> Vec<Subscription> {
+    /// The subscriptions that the rules and the limits of the client allow, and the filters that the rules deny.
+    fn permitted_of(
+        &self,
+        conn: &Conn,
+        mut wanted: Vec<Subscription>,
+    ) -> (Vec<Subscription>, BTreeSet<Box<str>>) {
         for Subscription { filter, options, .. } in &mut wanted {
             self.subscriptions.sources.resolve(filter, options);
         }
         let (codes, reason) = self.subscriptions.authorize(conn, &items(&wanted));
+        let mut denied = BTreeSet::new();
         let judged = wanted.into_iter().zip(codes);
         let admitted = judged.filter(|(subscription, code)| {
             match code {
                 // It is counted and logged like a SUBSCRIBE.
-                ReasonCode::NotAuthorized => {}
+                ReasonCode::NotAuthorized => _ = denied.insert(subscription.filter.clone()),
                 ReasonCode::QuotaExceeded => {
                     self.note_skipped(conn, &subscription.filter, "too many subscriptions");
                 }
@@ -306,7 +317,8 @@ impl Presubscriptions {
             }
             !code.is_error()
         });
-        admitted.map(|(subscription, _)| subscription).collect()
+        let admitted = admitted.map(|(subscription, _)| subscription).collect();
+        (admitted, denied)
     }
 
     fn note_skipped(&self, conn: &Conn, filter: &str, why: &str) {

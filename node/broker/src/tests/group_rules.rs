@@ -282,6 +282,7 @@ async fn a_former_member_gets_its_backlog_but_a_non_member_does_not() {
     let mut never = connect(&mut bench, B, "never", KEPT).await;
     flush(&mut bench).await;
     assert_eq!(never.take(), [""; 0]);
+    assert_eq!(bench.outcome(A, Command::PurgeSession { client: "never".into() }).await, Outcome::Counted(1));
     never.lose();
     connect(&mut bench, B, "never", KEPT).await;
     assert_eq!(filters(&bench, "never"), [""; 0], "removed once its backlog is gone");

@@ -42,6 +42,7 @@ mod speed;
 mod time;
 mod under_way;
 mod wills;
+mod withholding;
 mod writes;
 
 use std::sync::Arc;

@@ -479,7 +479,10 @@ async fn follows_a_change(rechecks: bool) {
             };
             Some(reads.payloads().to_vec())
         }));
-        assert!(reads(Way::Auto) == All || rig.withheld() > 0, "{change:?}: nothing was counted");
+        let auto =
+            rig.bench.broker(A).state().sessions().client(&rig.global("Auto-Offline")).expect("a session");
+        let counted = if rechecks { rig.withheld() } else { auto.withheld };
+        assert!(reads(Way::Auto) == All || counted > 0, "{change:?}: nothing was counted");
 
         rig.set_membership(true);
         rig.set_rules(ALLOW_ALL).await;
@@ -491,7 +494,8 @@ async fn follows_a_change(rechecks: bool) {
         }
         rig.publish(&["again"]).await;
         wrong.extend(rig.mismatches(&format!("{change:?}, reverted"), |way, session| {
-            let is_removed = leaves_group || (way.is_made_by_server() && session == Session::Offline);
+            let is_removed =
+                leaves_group || (rechecks && way.is_made_by_server() && session == Session::Offline);
             let is_shared = way.is_in_share_w() || way == Way::Alias;
             let is_suspended =
                 is_shared && session != Session::Clean && (rechecks || way.is_made_by_server());
@@ -500,7 +504,12 @@ async fn follows_a_change(rechecks: bool) {
                 OnlyOpen => way.is_worker(),
                 Nothing => way.is_source() || is_suspended,
             };
-            let missed = if has_waited { All } else { Nothing }.payloads();
+            let is_withheld = !rechecks && way.is_made_by_server() && !is_shared && session != Session::Clean;
+            let missed = match (has_waited, is_withheld) {
+                (true, _) => All.payloads(),
+                (false, true) => &All.payloads()[reads(way).payloads().len()..],
+                (false, false) => Nothing.payloads(),
+            };
             (way.is_source() || !is_removed).then(|| [&["again"][..], missed].concat())
         }));
     }

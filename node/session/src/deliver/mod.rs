@@ -13,6 +13,7 @@ mod shared;
 mod tracker;
 mod wait_queue;
 mod window;
+mod withheld;
 
 use std::sync::Arc;
 

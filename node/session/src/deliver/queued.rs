@@ -32,7 +32,7 @@ impl QueuedDeliveries<'_> {
         let (mut sent, mut skipped) = ([0; 3], false);
         let taken = conn.with_out(|out| {
             for (index, item) in items.iter().enumerate() {
-                if out.is_closing() {
+                if out.is_closing() || out.sending().is_readmitting() {
                     return index;
                 }
                 let maximum = out.receive_maximum;
@@ -126,7 +126,7 @@ impl QueuedDeliveries<'_> {
     /// before; otherwise the caller has to record that the delivery is over.
     pub fn skip(self, seq: QueueSeq) -> bool {
         let mut out = self.conn.out.lock();
-        if out.is_closing() || seq < out.sending().window.next() {
+        if out.is_closing() || !out.sending().can_take(seq) {
             return false;
         }
         out.sending().window.skip(seq);

@@ -10,6 +10,7 @@ use super::aliases::Aliases;
 use super::tracker::DeliveryTracker;
 use super::wait_queue::WaitQueue;
 use super::window::{Awaits, Unacknowledged, Window};
+use super::withheld::Withholding;
 use crate::Service;
 use crate::outbound::Outbound;
 use crate::overhead::Counted;
@@ -82,6 +83,7 @@ pub(crate) struct Sending {
     pub tracker: Option<Box<DeliveryTracker>>,
     /// Queued deliveries that were skipped, and are not reported yet.
     pub(super) skipped: Vec<QueueSeq>,
+    pub(super) withholding: Option<Box<Withholding>>,
     /// The window's positions are those of the replicated queue.
     stored: bool,
     _counted: Counted<Self>,

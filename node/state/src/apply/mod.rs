@@ -18,4 +18,5 @@ pub(crate) mod subscribe;
 mod suspension;
 pub(crate) mod usage;
 mod will;
+mod withhold;
 pub(crate) mod work_queues;

@@ -358,6 +358,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// Deliveries that the ACL denies can be [withheld](crate::Command::Withhold).
+    pub fn can_withhold(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
     pub fn can_move_flows(&self) -> bool {
         self.feature_level >= V0_4

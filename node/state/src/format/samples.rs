@@ -488,6 +488,8 @@ pub(super) fn samples_since_0_4() -> Samples {
                 expected_offset: Some(0),
             },
         ),
+        ("Withhold", Command::Withhold { client: "c".into(), incarnation: 3, positions: vec![8], acl: 5 }),
+        ("Readmit", Command::Readmit { client: "c".into(), incarnation: 3, sent: 9 }),
         (
             "SiteHold",
             Command::Site(crate::SiteCommand::Hold {

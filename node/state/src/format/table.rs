@@ -167,6 +167,8 @@ commands! {
     [59] since V0_4: Credit(limits);
     [60] since V0_4: Identity(command);
     [61] since V0_4: Site(command);
+    [62] since V0_4: Withhold { client, incarnation, positions, acl };
+    [63] since V0_4: Readmit { client, incarnation, sent };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.
@@ -180,6 +182,7 @@ fields! {
     ClaimItem<S> {
         1 => receipt_digests since V0_4,
         2 => receipts_in_doubt since V0_4,
+        3 => withheld since V0_4,
     }
     Delayed {}
     Feed {}

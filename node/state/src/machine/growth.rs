@@ -160,6 +160,8 @@ impl State {
             | Command::Unsubscribe { .. }
             | Command::UnsubscribeClient { .. }
             | Command::SuspendMember { .. }
+            | Command::Withhold { .. }
+            | Command::Readmit { .. }
             | Command::Forget { .. }
             | Command::Progress { .. }
             | Command::Draw { .. }

@@ -315,6 +315,12 @@ impl State {
             Command::Progress { client, incarnation, steps } => {
                 return self.subscription_handler(cx).progress(client, *incarnation, steps);
             }
+            Command::Withhold { client, incarnation, positions, acl } => {
+                return self.subscription_handler(cx).withhold(client, *incarnation, positions, *acl);
+            }
+            Command::Readmit { client, incarnation, sent } => {
+                return self.subscription_handler(cx).readmit(client, *incarnation, *sent);
+            }
             Command::SuspendMember { client, incarnation, filter, suspend } => {
                 return self.subscription_handler(cx).suspend_member(client, *incarnation, filter, *suspend);
             }

@@ -19,7 +19,7 @@ impl Queue {
             gaps.iter().any(|gap| gap.feed == address.feed && gap.positions.contains(&address.position))
         };
         let in_memory = self.held.edit_if_any(|held| {
-            let mut count = held.take_waiting(is_lost).len() as u64;
+            let mut count = held.take_waiting(is_lost).len() as u64 + held.remove_withheld(is_lost);
             for (seq, mut entry) in held.extract_from_window(is_lost) {
                 count += u64::from(!entry.received);
                 // The client may hold the packet id, and would take a later message with that id for a duplicate. Only a
@@ -76,6 +76,7 @@ impl Queue {
     ) -> u64 {
         self.held.edit_if_any(|held| {
             let mut count = held.take_waiting(is_lost).len() as u64 + held.remove_behind(is_lost);
+            count += held.remove_withheld(is_lost);
             for (seq, mut entry) in held.extract_from_window(is_lost) {
                 count += u64::from(!entry.received);
                 if is_online || entry.qos == QoS::ExactlyOnce {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Entry;
 use super::cow_queue::CowQueue;
-use crate::compact::Vacant;
+use super::withheld::Withheld;
+use crate::compact::{Sparse, Vacant};
 use crate::{Offset, QueueSeq};
 
 #[derive(Clone, Debug)]
@@ -20,6 +21,8 @@ pub(super) struct Held {
     pub window_bytes: usize,
     /// The part of `bytes` that is behind the backlog.
     pub behind_bytes: usize,
+    /// Not part of `bytes` or [`Self::len`], so that it takes no room from other messages.
+    pub withheld: Sparse<Withheld>,
 }
 
 impl Vacant for Held {
@@ -31,12 +34,13 @@ impl Vacant for Held {
             bytes: 0,
             window_bytes: 0,
             behind_bytes: 0,
+            withheld: Sparse::EMPTY,
         };
         &EMPTY
     }
 
     fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.len() == 0 && self.withheld.is_empty()
     }
 }
 

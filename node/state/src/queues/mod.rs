@@ -16,6 +16,7 @@ mod queue;
 mod readers;
 mod snapshot;
 mod spill;
+mod withheld;
 
 use std::sync::Arc;
 
@@ -34,9 +35,10 @@ pub use page::{DeliveryPage, Loaded, Pending, QueuedDelivery};
 pub use queue::DeliveryStep;
 pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
-    BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem,
+    BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, WithheldItem,
 };
 pub(crate) use spill::Spill;
+pub use withheld::AclDigest;
 
 /// What all queues share.
 #[derive(Debug, Default)]

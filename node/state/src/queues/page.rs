@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS};
 
-use super::{Entry, Queue};
+use super::{AclDigest, Entry, Queue};
 use crate::{Address, BY_TOPIC, Body, QueueSeq};
 
 /// Messages that the owner has read from the store.
@@ -48,6 +48,8 @@ pub struct DeliveryPage {
     pub needs_load: bool,
     /// More follows in the store.
     pub has_backlog: bool,
+    /// Set if the session has withheld deliveries: the ACL that denied them.
+    pub withheld_under: Option<AclDigest>,
     /// Where to continue reading.
     pub next: QueueSeq,
 }
@@ -72,6 +74,7 @@ impl Queue {
     pub(crate) fn page(&self, from: QueueSeq, max: usize, loaded: &Loaded, clock_ms: u64) -> DeliveryPage {
         let has_backlog = self.has_backlog();
         let mut page = DeliveryPage { next: from.max(self.next), has_backlog, ..DeliveryPage::default() };
+        page.withheld_under = self.withheld_under();
         for (seq, entry) in self.held.window.range(from..) {
             if page.items.len() + page.expired.len() >= max {
                 page.next = *seq;

@@ -256,8 +256,8 @@ impl Queue {
     pub(crate) fn undelivered(&self, feeds: &Feeds) -> (u64, Option<Box<str>>) {
         let is_lost =
             |e: &&Entry| !e.received && !e.is_revoked() && (e.group().is_none() || e.qos == QoS::ExactlyOnce);
-        let unsent =
-            self.held.waiting.iter().chain(self.behind()).filter(|e| e.group().is_none() && !e.is_revoked());
+        let unsent = self.held.withheld.iter().chain(self.held.waiting.iter()).chain(self.behind());
+        let unsent = unsent.filter(|e| e.group().is_none() && !e.is_revoked());
         let mut lost = self.held.window.values().filter(is_lost).chain(unsent).peekable();
         let topic = lost.peek().and_then(|entry| entry.topic());
         (lost.count() as u64 + (self.total(feeds) - self.in_memory()).messages, topic)
@@ -302,7 +302,8 @@ impl Queue {
 
     /// All entries in memory, in order.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.held.window.values().chain(self.held.waiting.iter()).chain(self.behind())
+        let Held { withheld, window, waiting, .. } = &*self.held;
+        withheld.iter().chain(window.values()).chain(waiting.iter()).chain(self.behind())
     }
 
     pub(crate) fn bodies(&self) -> impl Iterator<Item = &Body> {

@@ -57,6 +57,7 @@ impl Queue {
                     QueuedMessage::tagged(body.clone(), *received, false, tag, &queues.memory);
             }
             held.remove_behind(is_affected);
+            held.remove_withheld(is_affected);
         });
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::entry::Extra;
 use super::memory::{QueuedMessage, Received};
 use super::payloads::{FirstItems, Interner, shareable};
-use super::{Entry, Queue, Queues};
+use super::{AclDigest, Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
 use crate::{Address, Body, Offset, QueueSeq, ReaderTag};
 
@@ -46,7 +46,14 @@ pub(crate) struct OverflowItem {
     behind: Vec<(Offset, EntryItem)>,
 }
 
-#[derive(Serialize, Deserialize)]
+/// A session's withheld deliveries.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WithheldItem {
+    acl: AclDigest,
+    entries: Vec<EntryItem>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) struct EntryItem {
     /// Position among the message items.
     message: u32,
@@ -137,6 +144,11 @@ impl QueueEncoder {
         BacklogItem { dropped: queue.dropped, waiting: self.waiting(queue), overflow: self.overflow(queue) }
     }
 
+    pub(crate) fn withheld(&self, queue: &Queue) -> WithheldItem {
+        let entries = queue.held.withheld.iter().map(|entry| self.entry(entry)).collect();
+        WithheldItem { acl: queue.withheld_under().unwrap_or_default(), entries }
+    }
+
     fn waiting(&self, queue: &Queue) -> Vec<EntryItem> {
         queue.held.waiting.iter().map(|entry| self.entry(entry)).collect()
     }
@@ -207,6 +219,15 @@ impl QueueDecoder {
             queue.held.edit(|held| held.push_behind(offset, entry));
         }
         queue.cursors = Some(cursors);
+        Ok(())
+    }
+
+    /// Adds its withheld deliveries to a decoded queue.
+    pub(crate) fn withheld(&mut self, queue: &mut Queue, item: WithheldItem) -> Result<(), Corruption> {
+        for entry in item.entries {
+            let entry = self.entry(entry)?;
+            queue.held.edit(|held| held.withheld.edit(|withheld| withheld.push(entry, item.acl)));
+        }
         Ok(())
     }
 

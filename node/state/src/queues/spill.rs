@@ -39,6 +39,13 @@ impl<'a> Spill<'a> {
                     entry.queued_message = stored;
                 }
             }
+            held.withheld.edit_if_any(|withheld| {
+                for entry in withheld.iter_mut() {
+                    if let Some(stored) = self.store(entry) {
+                        entry.queued_message = stored;
+                    }
+                }
+            });
         });
     }
 

@@ -40,7 +40,8 @@ impl<'a> Listed<'a> {
     pub fn info(&self) -> ClientInfo {
         let session = self.claimed.session();
         let queue = session.map(|s| &s.queue);
-        let total = queue.map(|queue| queue.total(self.feeds)).unwrap_or_default();
+        let withheld = queue.map(Queue::withheld).unwrap_or_default();
+        let total = queue.map(|queue| queue.total(self.feeds)).unwrap_or_default() + withheld;
         ClientInfo {
             client: Arc::clone(self.client),
             incarnation: self.incarnation(),
@@ -51,6 +52,7 @@ impl<'a> Listed<'a> {
             subscriptions: session.map_or(0, |s| s.subs().len()),
             queued: total.messages as usize,
             queued_bytes: total.bytes as usize,
+            withheld: withheld.messages,
             dropped: queue.map_or(0, Queue::dropped),
         }
     }

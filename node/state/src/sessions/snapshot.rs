@@ -11,7 +11,7 @@ use super::subs::Subs;
 use super::{Claimed, CleanClaim};
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cow::touch;
-use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues};
+use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues, WithheldItem};
 use crate::subscription::Sub;
 use crate::{Incarnation, Will};
 
@@ -31,6 +31,8 @@ pub(crate) struct ClaimItem<S> {
     pub receipt_digests: Vec<(u16, Digest)>,
     #[serde(skip)]
     pub receipts_in_doubt: Vec<(u16, Digest)>,
+    #[serde(skip)]
+    pub withheld: WithheldItem,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,6 +91,7 @@ impl Claimed {
             overflow: self.session().and_then(|session| queues.overflow(&session.queue)),
             receipt_digests: receipts.map(Receipts::digests).unwrap_or_default(),
             receipts_in_doubt: receipts.map(Receipts::in_doubt).unwrap_or_default(),
+            withheld: self.session().map(|session| queues.withheld(&session.queue)).unwrap_or_default(),
         }
     }
 
@@ -136,6 +139,7 @@ impl ClaimDecoder<'_> {
             overflow,
             receipt_digests,
             receipts_in_doubt,
+            withheld,
         } = item;
         if let Some(owner) = owner {
             self.nodes.record(owner).ok_or("the snapshot refers to an unknown node epoch")?;
@@ -151,6 +155,7 @@ impl ClaimDecoder<'_> {
         }
         let mut queue = self.decoder.queue(item.queue)?;
         self.decoder.overflow(&mut queue, overflow, self.queues)?;
+        self.decoder.withheld(&mut queue, withheld)?;
         let text = |filter| {
             queue
                 .cursors()

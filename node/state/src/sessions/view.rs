@@ -33,6 +33,8 @@ pub struct ClientInfo {
     /// Incomplete deliveries, those in flight included.
     pub queued: usize,
     pub queued_bytes: usize,
+    /// The part of `queued` that the ACL denies.
+    pub withheld: u64,
     /// Messages lost to the queue's limits.
     pub dropped: u64,
 }
@@ -174,6 +176,16 @@ impl<'a> SessionsView<'a> {
     /// The owner may send positions below this one.
     pub fn sent_upto(self, client: &str) -> Option<QueueSeq> {
         Some(self.sessions.session(client)?.queue.sent_upto())
+    }
+
+    /// The first reserved position from `from` on, or else the next one to be reserved.
+    pub fn position_from(self, client: &str, from: QueueSeq) -> Option<QueueSeq> {
+        Some(self.sessions.session(client)?.queue.position_from(from))
+    }
+
+    /// The end of the QoS 2 deliveries that an earlier connection may have sent, and that must keep their packet IDs.
+    pub fn pinned_upto(self, client: &str) -> QueueSeq {
+        self.sessions.session(client).map_or(0, |session| session.queue.pinned_upto())
     }
 
     pub fn client(self, client: &str) -> Option<ClientInfo> {

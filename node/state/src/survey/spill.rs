@@ -24,7 +24,9 @@ impl FrozenBacklogs {
     /// The clients of each `Command::Spill` that is worth proposing.
     pub fn to_spill(&self, rules: SpillRules) -> Vec<Vec<Arc<str>>> {
         let (mut chosen, mut referenced, mut referenced_bytes) = (Vec::new(), HashSet::new(), 0);
-        for (client, _, queue) in self.queues().filter(|(_, is_group, queue)| !is_group && queue.len() > 0) {
+        for (client, _, queue) in
+            self.queues().filter(|(_, is_group, queue)| !is_group && queue.entries().next().is_some())
+        {
             let stored = queue
                 .bodies()
                 .filter(|body| matches!(body, Body::Stored { address, .. } if referenced.insert(*address)));
@@ -32,7 +34,10 @@ impl FrozenBacklogs {
             let found = queue.spillable();
             if found.oldest_ms <= rules.stalled_since_ms && found.bytes <= found.own_bytes * rules.copies_max
             {
-                chosen.push((client, Size { messages: queue.len() as u64, bytes: found.bytes }));
+                chosen.push((
+                    client,
+                    Size { messages: queue.len() as u64 + queue.withheld().messages, bytes: found.bytes },
+                ));
             }
         }
         let (mut commands, mut page) = (Vec::<Vec<Arc<str>>>::new(), Size::MAX);

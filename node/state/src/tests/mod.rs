@@ -59,6 +59,7 @@ mod tenant_shares;
 mod user_groups;
 mod walking;
 mod wall;
+mod withholding;
 mod work_queues;
 
 use std::collections::BTreeMap;

@@ -261,6 +261,7 @@ fn client_info(
         subscriptions,
         queued,
         queued_bytes: info.queued_bytes as u64,
+        withheld: info.withheld,
         dropped: info.dropped + connected.as_ref().map_or(0, |connected| connected.dropped),
         connection: connected.map(|connected| connected.connection).unwrap_or_default(),
     }
