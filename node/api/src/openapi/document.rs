@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::about::ABOUT;
 use super::operation::{Operation, Schemas, parameter};
+use super::portable;
 use crate::route::Route;
 use crate::routes::ROUTES;
 use crate::tenancy::{self, Tenancy};
@@ -23,7 +24,7 @@ pub(super) fn document() -> Map<String, Value> {
     }
     let tags: Vec<Value> = ROUTES.iter().map(|(tag, _)| json!({ "name": tag })).collect();
     let responses = failures(&mut schemas);
-    let document = json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": { "title": "Rookery", "version": "1", "description": ABOUT },
         "servers": [{ "url": "/" }],
@@ -38,6 +39,7 @@ pub(super) fn document() -> Map<String, Value> {
             },
         },
     });
+    portable::rewrite(&mut document);
     let Value::Object(document) = document else { unreachable!("the literal is an object") };
     document
 }

@@ -5,6 +5,7 @@ mod document;
 mod operation;
 #[cfg(test)]
 mod page;
+mod portable;
 mod signature;
 
 use std::sync::LazyLock;

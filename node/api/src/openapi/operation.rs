@@ -137,6 +137,12 @@ pub(super) fn parameter(place: &str, name: &str, is_required: bool, mut schema: 
     {
         schema["type"] = kind.clone();
     }
+    if let Some(Value::Array(variants)) = schema.get("anyOf")
+        && let [variant, null] = &variants[..]
+        && null["type"] == "null"
+    {
+        schema = variant.clone();
+    }
     let mut parameter = json!({ "in": place, "name": name, "required": is_required, "schema": schema });
     if let Some(description) = description.or_else(|| parameter_description(name).map(Value::from)) {
         parameter["description"] = description;

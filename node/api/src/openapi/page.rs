@@ -15,6 +15,26 @@ const HEAD: &str = "# HTTP API reference
 For API keys and TLS, see [API access](../how-to/api-access.md).
 ";
 
+const CLIENTS: &str = "
+## Generating a client
+
+Save a node's `/api/v1/openapi.json`, and pass it to a generator. These commands are tested with
+[openapi-python-client](https://github.com/openapi-generators/openapi-python-client) 0.29 and
+[OpenAPI Generator](https://openapi-generator.tech) 7.27:
+
+```
+openapi-python-client generate --path openapi.json
+openapi-generator-cli generate -i openapi.json -o client -g python
+openapi-generator-cli generate -i openapi.json -o client -g go -p disallowAdditionalPropertiesIfNotPresent=false
+openapi-generator-cli generate -i openapi.json -o client -g typescript-fetch -p prefixParameterInterfaces=true
+```
+
+Without its option, the Go client rejects fields that a later release adds, and the TypeScript client exports two types
+named `PublishRequest`. Enums are closed, so regenerate the client when you upgrade. Set the client's base URL to a node's
+API address, and its bearer token to an API key. Generated clients buffer the whole response, so call `GET /api/v1/live`
+with `events`, or use a library for server-sent events.
+";
+
 /// In the order of the page.
 const METHODS: [&str; 4] = ["get", "post", "put", "delete"];
 
@@ -26,6 +46,7 @@ fn text(value: &Value) -> &str {
 fn page(document: &Value) -> String {
     let mut page = format!("{HEAD}{}", text(&document["info"]["description"]));
     errors(&mut page, document);
+    page.push_str(CLIENTS);
     for tag in document["tags"].as_array().expect("tags") {
         let _ =
             write!(page, "\n## {}\n\n| Endpoint | Role | Description |\n|---|---|---|\n", text(&tag["name"]));

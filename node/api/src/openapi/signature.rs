@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::NoContent;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::operation::Operation;
 use crate::ErrorKind;
@@ -102,15 +102,22 @@ impl<T: Input> Input for Result<T, ApiError> {
     }
 }
 
+/// The content of a file.
+fn binary() -> Value {
+    json!({ "schema": { "type": "string", "format": "binary" } })
+}
+
+/// Described as a file, because openapi-python-client omits an operation that takes `text/plain`. The extractor accepts
+/// any content type.
 impl Input for TextBody {
     fn describe(operation: &mut Operation<'_>) {
-        operation.takes_body("text/plain", json!({ "schema": { "type": "string" } }), true);
+        operation.takes_body("application/octet-stream", binary(), true);
     }
 }
 
 impl Input for body::Body {
     fn describe(operation: &mut Operation<'_>) {
-        operation.takes_body("application/octet-stream", json!({}), true);
+        operation.takes_body("application/octet-stream", binary(), true);
     }
 }
 
@@ -148,7 +155,7 @@ impl Output for Events {
 
 impl Output for Octets {
     fn describe(operation: &mut Operation<'_>) {
-        operation.answers(200, "Success", "application/octet-stream", json!({}));
+        operation.answers(200, "Success", "application/octet-stream", binary());
     }
 }
 

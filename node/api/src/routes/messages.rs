@@ -294,20 +294,32 @@ impl<'de> Visitor<'de> for BatchVisitor {
 }
 
 impl JsonSchema for Batch {
-    fn inline_schema() -> bool {
-        true
-    }
-
     fn schema_name() -> Cow<'static, str> {
-        "Batch".into()
+        "PublishBody".into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let one = generator.subschema_for::<PublishRequest>();
+        let item = generator.subschema_for::<BatchMessage>();
         let (min, max) = (MESSAGES.start(), MESSAGES.end());
         json_schema!({
-            "oneOf": [one, { "type": "array", "items": one, "minItems": min, "maxItems": max }]
+            "description": "A message, or an array of messages.",
+            "oneOf": [one, { "type": "array", "items": item, "minItems": min, "maxItems": max }]
         })
+    }
+}
+
+/// The schema of [`PublishRequest`] under a second name. OpenAPI Generator's TypeScript does not compile if a union has
+/// both a type and an array of that type.
+enum BatchMessage {}
+
+impl JsonSchema for BatchMessage {
+    fn schema_name() -> Cow<'static, str> {
+        "BatchMessage".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        PublishRequest::json_schema(generator)
     }
 }
 
