@@ -11,6 +11,7 @@ declare -A FILE_GROUPS=(
     [notes]='^[^/]*[.]md$|^(node|proto|cluster-tests|helm|packaging)/.*[.]md$'
     [examples]='^docs/examples/'
     [doc-tests]='^cluster-tests/docs/'
+    [openapi]='^cluster-tests/openapi/'
     [chart]='^helm/|^cluster-tests/helm/'
     [packaging]='^packaging/'
     # All but dist/, which the binary embeds.

@@ -6,7 +6,7 @@ QUICK_STEPS=(format ignored clippy changed failover)
 CI_STEPS=(prerequisites format ignored build background install-servers python deny gate bench ui chat workers readme)
 CI_STEPS+=(helm-lint helm servers cluster workloads clippy seeds timing)
 RELEASE_STEPS=(tools packaging checkov release upgrade compatibility helm-scenarios microbenchmarks instructions)
-RELEASE_STEPS+=(vendored-openssl minimal sharing docs simulation full-workloads fixed-seeds)
+RELEASE_STEPS+=(vendored-openssl minimal sharing openapi docs simulation full-workloads fixed-seeds)
 
 # The simulation comes first: its build ends on one core, which would leave the other idle at the end of a run.
 BACKGROUND_STEPS=(seeds clippy)
@@ -171,7 +171,7 @@ python_lint() {
     )
     "$tools/ruff" check "${files[@]}" || return
     # Programs have modules of the same names, so each is checked alone: a folder of cluster-tests, or else a file.
-    for program in $(printf '%s\n' "${files[@]}" | sed -E 's#^(cluster-tests/(docs|helm))/.*\.py$#\1#' | sort -u); do
+    for program in $(printf '%s\n' "${files[@]}" | sed -E 's#^(cluster-tests/(docs|helm|openapi))/.*\.py$#\1#' | sort -u); do
         "$tools/mypy" --no-error-summary "$program" || status=1
     done
     return "$status"
@@ -227,6 +227,13 @@ in_browser() {
 
 clients() {
     scripts/test-tools clients && build_nodes && "$target/debug/clients" "$@"
+}
+
+# Generates clients from a node's OpenAPI document, and calls the node with them.
+generated_clients() {
+    scripts/test-tools openapi && build_nodes || return
+    local -x PYTHONDONTWRITEBYTECODE=1
+    "$ROOKERY_TEST_TOOLS/openapi/bin/python" cluster-tests/openapi "$target/debug/rookery" "$ROOKERY_TEST_TOOLS"
 }
 
 # Not with nextest, whose timeouts are for the short forms.
@@ -383,6 +390,7 @@ step instructions     code                   instructions
 step vendored-openssl code                   vendored_openssl
 step minimal          code                   cargo clippy --locked -p rookery --no-default-features -- -D warnings
 step sharing          code                   node/broker/valgrind/sharing
+step openapi          openapi                generated_clients
 step docs             everything             documentation
 step simulation       simulation             scripts/simulate 200
 step full-workloads   bench                  full_workloads
