@@ -154,6 +154,37 @@ fn an_export_reproduces_a_cluster_in_production_with_its_users_locked() {
 }
 
 #[test]
+fn entries_that_cannot_work_get_one_warning_each_and_only_an_export_has_a_literal_key() {
+    const KEY: &str = "q7Zk2mXw9RtB4vLc8NpY3sHd";
+    let (_cluster, shell) = start(1);
+    let file = format!(
+        r#"
+        acl.rules = ["deny user '*' publish a", "deny tenant acne any a", "deny tenant acme any a"]
+        tenants.acme = {{}}
+        streams.s.filters = ["plant/*"]
+        groups.g = {{ subscriptions = [], members = ["zoë,bob"] }}
+        flows.hook = {{ sql = 'SELECT topic FROM "a"', to = "http://127.0.0.1:1/{KEY}", paused = true }}
+        "#
+    );
+    for (options, code) in [("--dry-run", DIFFERS), ("", 0), ("--dry-run", 0)] {
+        let output = shell.apply(&file, options, code);
+        for expected in ["its quotes", "does not exist", "MQTT's wildcards", "not a list", "literal secret"] {
+            assert_eq!(output.stderr.matches(expected).count(), 1, "{options}: {expected}: {output:?}");
+        }
+        assert!(!format!("{output:?}").contains(KEY), "{output:?}");
+    }
+    assert!(shell.run("rules ls", 0).stderr.contains("its quotes"));
+    assert!(!format!("{:?}", shell.run("flow show hook", 0)).contains(KEY));
+    // Scripts read a flow as JSON and write it back, as `flow set` does.
+    shell.run("flow set hook --with lanes=2", 0);
+    assert!(shell.run("flow show hook -o json", 0).stdout.contains(KEY));
+    for command in ["export", "flow export"] {
+        let output = shell.run(command, 0);
+        assert!(output.stdout.contains(KEY) && output.stderr.contains("warning: flow hook"), "{output:?}");
+    }
+}
+
+#[test]
 fn applying_again_changes_nothing_on_any_node() {
     let (cluster, shell) = start(3);
     let empty = shell.export();

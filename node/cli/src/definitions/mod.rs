@@ -4,6 +4,7 @@
 //! cluster's; the [`planner`] turns the difference between the two into a [`Plan`].
 
 mod irreversible;
+mod lint;
 mod lock;
 mod model;
 mod plan;
@@ -30,7 +31,7 @@ pub use self::source::Source;
 use crate::args::{ApiArgs, ApplyArgs, Format};
 use crate::client::Api;
 use crate::exit::{Exit, Failure};
-use crate::out;
+use crate::{out, warnings};
 
 pub const FILE_KIND: &str = "a definitions file";
 const HEADER: &str = "# Rookery definitions. `rookery apply` reads this file.\n\n";
@@ -52,11 +53,7 @@ pub async fn export(args: ApiArgs, format: Format) -> Result<(), Failure> {
         }
     }
     for (name, flow) in definitions.flows.iter().flatten() {
-        if flow.to.starts_with("http") && flow.to.contains('?') {
-            out::say(&format!(
-                "warning: flow {name:?} has a URL with a query: check it for tokens before you commit it"
-            ));
-        }
+        warnings::check_exported_flow(name, flow);
     }
     definitions.tenant_acls.retain(|_, acl| !acl.rules.is_empty());
     let text = toml::to_string_pretty(&definitions).map_err(|error| {
@@ -96,6 +93,7 @@ async fn carry_out(
         out::print(&plan.to_string())?;
     }
     plan.report_kept();
+    plan.warnings.iter().for_each(|warning| warnings::warn(warning));
     let outcome = if plan.is_empty() {
         Ok(())
     } else if args.dry_run {

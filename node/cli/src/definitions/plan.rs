@@ -26,6 +26,8 @@ pub struct Plan {
     applied: usize,
     /// What the cluster keeps although the file does not list it.
     kept: Vec<Kept>,
+    /// Likely mistakes in the file, such as a rule that matches nobody. They do not affect the exit code.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Entries that are kept for the same reason.
@@ -138,7 +140,7 @@ impl Plan {
         for step in &mut changes {
             step.discards = step.loss(api).await?;
         }
-        Ok(Self { changes, applied: 0, kept })
+        Ok(Self { changes, applied: 0, kept, warnings: Vec::new() })
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -98,7 +98,7 @@ async fn flows(api: &Api) -> Result<BTreeMap<String, flows::Definition>, Failure
 }
 
 async fn acl(api: &Api, path: &str) -> Result<AclSpec, Failure> {
-    let RuleList { revision, rules } = api.get(path).await?;
+    let RuleList { revision, rules, .. } = api.get(path).await?;
     Ok(AclSpec { rules, revision })
 }
 

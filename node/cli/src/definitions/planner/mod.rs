@@ -18,7 +18,7 @@ use super::model::{Definitions, Entries, Section};
 use super::plan::{Action, Kept, Plan, Step};
 use super::request::{Request, path};
 use super::source::{Problems, Source};
-use super::{irreversible, snapshot};
+use super::{irreversible, lint, snapshot};
 use crate::args::ApplyArgs;
 use crate::client::Api;
 use crate::exit::Failure;
@@ -29,6 +29,7 @@ const NAMES_SHOWN_MAX: usize = 10;
 struct Planner<'a> {
     api: &'a Api,
     args: &'a ApplyArgs,
+    role: Option<Role>,
     wanted: &'a Definitions,
     current: &'a Definitions,
     steps: Vec<Step>,
@@ -58,6 +59,7 @@ pub async fn plan(
     let mut planner = Planner {
         api,
         args,
+        role,
         wanted,
         current: &current,
         steps: Vec::new(),
@@ -86,7 +88,9 @@ pub async fn plan(
     if matches!(role, Some(Role::Admin | Role::Reviewer)) {
         planner.absent_sections().await;
     }
-    Plan::new(api, planner.steps, planner.kept).await
+    let mut plan = Plan::new(api, planner.steps, planner.kept).await?;
+    plan.warnings = lint::warnings(api, wanted, &current).await;
+    Ok(plan)
 }
 
 impl Planner<'_> {
