@@ -32,6 +32,27 @@ if (mode === 'trouble') {
 const named = (name) =>
   members.find((member) => member.name === name) ?? fail(404, 'not_found', `no node ${name}`);
 
+const clientCertificates = {
+  total: 612,
+  expired: 1,
+  due: 1,
+  expiring: [1, 7, 30, 90, 365].map((within_days, at) => ({ within_days, count: [0, 1, 1, 40, 611][at] })),
+  truncated_from_s: null,
+  matching: 612,
+  earliest: [-2, 5, 70].map((days, at) => {
+    const now = Math.floor(Date.now() / 1000);
+    return {
+      expires_at_s: now + days * 86_400,
+      alarm_at_s: now + (days - 30) * 86_400,
+      last_seen_at_s: now - 3 * 86_400,
+      name: `CN=meter-${at + 7}, O=acme`,
+      issuer: 'CN=Device issuing CA',
+      serial: `4f1${at}`,
+      tenant: at === 1 ? 'acme' : null,
+    };
+  }),
+};
+
 const expiries = [
   [-1, 'crl', 'listeners.tls.crl_file', 'CN=Device issuing CA'],
   [9, 'certificate', 'listeners.tls.cert_file', 'CN=mqtt.example.com'],
@@ -128,7 +149,7 @@ export const routes = {
     response.on('close', () => clearInterval(timer));
   },
   'GET /api/v1/history': () => ({ step_s: 10, points: [], unanswered: mode === 'trouble' ? ['n3'] : [] }),
-  'GET /api/v1/expiries': () => ({ expiries, unanswered: [] }),
+  'GET /api/v1/expiries': () => ({ expiries, unanswered: [], client_certificates: clientCertificates }),
   'GET /api/v1/listeners': () => ({
     listeners: members.map(({ name, mqtt_addr }) => ({
       node: name,

@@ -1,23 +1,27 @@
 <script lang="ts">
   import { api } from '../../lib/api';
-  import { duration, none, time } from '../../lib/format';
+  import { none } from '../../lib/format';
   import { language } from '../../lib/i18n/index.svelte';
-  import { live, type Expiry } from '../../lib/live.svelte';
+  import type { Expiry } from '../../lib/live.svelte';
   import { load } from '../../lib/load.svelte';
   import { short } from '../../lib/payload';
-  import { Badge, Empty, Loaded, Panel, Table } from '../../lib/ui';
+  import { Empty, Loaded, Panel, Table } from '../../lib/ui';
+  import ClientCertificates, { type KnownCertificates } from './ClientCertificates.svelte';
+  import TimeLeft from './TimeLeft.svelte';
+
+  interface ExpiryList {
+    expiries: Expiry[];
+    unanswered: string[];
+    client_certificates?: KnownCertificates;
+  }
 
   const shared = $derived(language.texts.configuration);
   const t = $derived(shared.expiries);
-  const list = load(
-    (signal) => api.get<{ expiries: Expiry[]; unanswered: string[] }>('expiries', {}, signal),
-    5000,
-  );
-  const nowS = $derived((live.now?.at_ms ?? Date.now()) / 1000);
+  const list = load((signal) => api.get<ExpiryList>('expiries', {}, signal), 5000);
 </script>
 
 <Loaded of={list}>
-  {#snippet children({ expiries, unanswered })}
+  {#snippet children({ expiries, unanswered, client_certificates })}
     {#if unanswered.length > 0}
       <p class="warning" role="status">{language.texts.common.unanswered(unanswered.join(', '))}</p>
     {/if}
@@ -35,15 +39,7 @@
         key={(expiry) => JSON.stringify(expiry)}
       >
         {#snippet row({ name, kind, source, nodes, expires_at_s, alarm_at_s }: Expiry)}
-          <td>
-            {#if expires_at_s <= nowS}
-              <Badge tone="bad">{t.expired}</Badge>
-            {:else}
-              {duration(expires_at_s - nowS)}
-              {#if alarm_at_s <= nowS}<Badge tone="warn">{t.due}</Badge>{/if}
-            {/if}
-            <p class="soft">{time(expires_at_s * 1000)}</p>
-          </td>
+          <td><TimeLeft {expires_at_s} {alarm_at_s} /></td>
           <td class="mono">{short(name, 120)}</td>
           <td>{t.kinds[kind] ?? kind}</td>
           <td class="mono">{source || none}</td>
@@ -52,5 +48,8 @@
         {#snippet empty()}<Empty title={t.none} />{/snippet}
       </Table>
     </Panel>
+    {#if client_certificates && client_certificates.total > 0}
+      <ClientCertificates known={client_certificates} />
+    {/if}
   {/snippet}
 </Loaded>

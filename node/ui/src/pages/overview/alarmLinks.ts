@@ -52,6 +52,12 @@ export function alarmLinks(code: string, subject: string, node?: string): Link[]
         ['tenant', href(['tenants', subject])],
         ['clients', events('refusal', `$tenant/${subject}/ quota`)],
       ];
+    case 'handshakes_failing':
+      // These two causes concern no client certificate, and leave no event.
+      return subject === 'client_alert' || subject === 'protocol'
+        ? [running({ node, find: 'listeners.' })]
+        : [['clients', events('refusal', 'tls')]];
+    case 'client_certificates_expire':
     case 'certificate_expires':
     case 'certificate_expired':
     case 'certificate_refused':

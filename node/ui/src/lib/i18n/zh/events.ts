@@ -52,6 +52,8 @@ const texts: typeof en = {
     ca_expires: 'CA 到期',
     crl_expires: '吊销列表即将过期',
     crl_expired: '吊销列表已过期',
+    client_certificates_expire: '客户端证书到期',
+    handshakes_failing: 'TLS 握手失败',
     api_key_expires: 'API 密钥到期',
     tenant_at_quota: '租户已达配额',
     site_silent: '站点失联',

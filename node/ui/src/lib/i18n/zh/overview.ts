@@ -15,6 +15,18 @@ const drops: Record<string, [cause: string, help: string] | undefined> = {
   ],
 };
 
+/** The cause and the remedy, by the reason for which TLS handshakes failed. */
+const handshakes: Record<string, [cause: string, help: string] | undefined> = {
+  expired: ['客户端证书已过期', '请为这些客户端续期证书'],
+  not_yet_valid: ['客户端证书尚未生效', '请检查节点和 CA 的时钟'],
+  revoked: ['客户端证书已被吊销', '请停用这些客户端，或为其签发新证书'],
+  untrusted: ['客户端证书不受信任或无效', '请检查 ca_file 是否包含其 CA'],
+  no_certificate: ['客户端未提供证书', '请为这些客户端配置证书'],
+  crl: ['吊销列表缺失、过期或无效', '请在 crl_file 中添加其 CA 的最新吊销列表'],
+  client_alert: ['客户端中止了握手', '请检查客户端是否信任监听器的证书和主机名'],
+  protocol: ['TLS 协议错误', '请检查客户端是否在此端口上使用 TLS 1.2 或 1.3'],
+};
+
 const expires = (leftS: number | null) =>
   leftS && leftS > 0 ? `将在 ${Math.ceil(leftS / 86_400)} 天内过期` : '已过期';
 /** The node's diagnostic, without the summary before it. */
@@ -105,6 +117,14 @@ const texts: typeof en = {
       `${node} 上 ${subject} 的吊销列表已过期`,
       '替换该文件之前，此 CA 的所有客户端都会被拒绝',
     ],
+    client_certificates_expire: ({ value }) => [
+      `${value} 张客户端证书即将过期或已过期`,
+      '请续期证书并让设备重新连接；已停用设备的证书请吊销',
+    ],
+    handshakes_failing: ({ node, subject, value }) => {
+      const [cause, help] = handshakes[subject ?? ''] ?? [subject, '请查看节点日志'];
+      return [`${node} 最近 5 分钟内有 ${value} 次 TLS 握手失败：${cause}`, help];
+    },
     api_key_expires: ({ subject, value }) => [
       `API 密钥 ${subject} ${expires(value)}`,
       '请为其使用者创建新密钥，然后删除此密钥',
