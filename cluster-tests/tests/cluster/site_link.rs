@@ -24,7 +24,10 @@ struct Center {
 
 impl Center {
     fn start(round_trip: Duration) -> Self {
-        let cluster = Cluster::start_with(1, "[limits]\nmax_inflight = 16\n");
+        let cluster = Cluster::start_with(
+            1,
+            "[limits]\nmax_inflight = 16\nmax_user_properties = 16\nuser_properties_max_bytes = 2000\n",
+        );
         for command in [
             "users add site",
             "users add backend",
@@ -165,6 +168,22 @@ fn a_full_queue_at_the_site_holds_only_its_commands() {
     receive(&mut valve, 0..50);
     let mut worker = subscriber(site.mqtt(1), &Options::v5("worker"), "$queue/prints", 1);
     receive(&mut worker, 0..6);
+}
+
+#[test]
+fn a_message_beyond_the_centers_property_limits_is_a_dead_letter() {
+    let mut center = Center::start(Duration::ZERO);
+    let (site, mut device) = center.link_site();
+    let mut watcher = center.subscribe("s/#");
+    for (number, bytes) in [(20, 1), (1, 3_000)] {
+        let property = || Prop::Pair("name".into(), "v".repeat(bytes));
+        let props =
+            (0..number).fold(Props::default(), |props, _| props.with(prop::USER_PROPERTY, property()));
+        device.publish_with("plant/oven/1", "refused", 1, false, props).expect("PUBACK");
+    }
+    publish(&mut device, "plant/oven/1", 0..1);
+    receive(&mut watcher, 0..1);
+    eventually("both are dead letters", ARRIVES, || (count(&site, "dead_letters") == 2).then_some(()));
 }
 
 #[test]

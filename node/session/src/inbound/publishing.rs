@@ -32,7 +32,11 @@ impl Inbound {
         batch: &mut Batch,
     ) -> Result<(), DecodeError> {
         let (publish, limits) = (mqtt::decode_publish(bytes, version)?, conn.limits());
-        admission::check_publish(&publish, limits)?;
+        admission::check_publish(&publish, limits).map_err(|fault| {
+            // A site takes Quota Exceeded for an outage, and would resend the message forever.
+            let reason = if conn.is_link() { ReasonCode::PacketTooLarge } else { fault.reason };
+            DecodeError { reason, ..fault }
+        })?;
         // The topic of an alias counts for the publish rate too.
         let aliased = if publish.topic.is_empty() { self.aliased(publish.topic_alias).len() } else { 0 };
         self.keep_pace(conn, bytes.len() + aliased, batch.now_ms);
