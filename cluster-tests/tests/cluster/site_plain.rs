@@ -262,6 +262,11 @@ fn two_flows_that_drop_their_oldest_refuse_no_burst_on_a_small_disk() {
             ((20..35).contains(&waiting) && waiting + pair.count(name, "dropped") == 100).then_some(())
         });
     }
+    let mut monitor = listen(&pair.center, "monitor", "bridges/s");
+    eventually("the report covers both", ARRIVES, || {
+        let report: serde_json::Value = serde_json::from_str(&next(&mut monitor)).ok()?;
+        (report["waiting"].as_u64()? + report["dropped"].as_u64()? == 200).then_some(())
+    });
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Reports a bridge's backlog to the remote broker. A report bypasses the queue, behind which it would be stale.
 
+use std::ops::Add;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +20,29 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT: Duration = Duration::from_secs(51);
 
 /// A flow's queue in the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
     pub waiting: Amount,
     pub dead_letters: u64,
     /// For lack of room, since the flow was added.
     pub dropped: u64,
+}
+
+impl Add for Backlog {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        let waiting = Amount {
+            messages: self.waiting.messages + other.waiting.messages,
+            bytes: self.waiting.bytes + other.waiting.bytes,
+            oldest_at_ms: self.waiting.oldest_at_ms.into_iter().chain(other.waiting.oldest_at_ms).min(),
+        };
+        Self {
+            waiting,
+            dead_letters: self.dead_letters + other.dead_letters,
+            dropped: self.dropped + other.dropped,
+        }
+    }
 }
 
 /// The flow's target, with the options for reports. It has the same client ID, and so shares the connection.

@@ -317,6 +317,13 @@ impl Queues {
         state.sessions().client(&client_of(flow)).map_or(0, |session| session.dropped)
             + state.work_queues().get(&flow_queue(flow)).map_or(0, |queue| queue.flow.dropped)
     }
+
+    /// The flow that carries the urgent topics of a site bridge whose outbound flow is `flow`.
+    fn urgent_flow(&self, flow: &str) -> Option<String> {
+        let urgent = format!("{}-urgent", flow.strip_suffix("-up")?);
+        let has_mqtt_target = self.0.routings.lock().get(urgent.as_str())?.policy.mirrors_retained;
+        has_mqtt_target.then_some(urgent)
+    }
 }
 
 impl Cluster for Queues {
@@ -343,10 +350,12 @@ impl Cluster for Queues {
     }
 
     fn backlog_if_reader(&self, flow: &str) -> Option<Backlog> {
-        (self.is_reader(flow) && self.0.broker.node.may_acknowledge()).then(|| {
+        let backlog = |flow: &str| {
             let (waiting, dead_letters) = self.amount(flow);
             Backlog { waiting, dead_letters, dropped: self.dropped_ever(flow) }
-        })
+        };
+        (self.is_reader(flow) && self.0.broker.node.may_acknowledge())
+            .then(|| backlog(flow) + self.urgent_flow(flow).as_deref().map(backlog).unwrap_or_default())
     }
 
     fn is_drill(&self) -> bool {
