@@ -60,6 +60,7 @@ pub async fn add(args: BridgeArgs, format: Format) -> Result<(), Failure> {
         // The new condition also applies to the backlog, whose urgent messages NAME-urgent does not have.
         drain(&api, &name).await?;
         added.push(store(&api, &name, &definition, revision).await?);
+        warn(&["urgent messages that were published during this command may arrive twice".to_owned()]);
     }
     out::show(format, &added, |flows| flows.iter().map(describe).collect::<Vec<_>>().join("\n"))
 }
