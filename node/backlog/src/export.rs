@@ -40,10 +40,17 @@ impl Export {
         Self { skips_missing: true, ..Self::complete(store, wanted) }
     }
 
-    fn batch(&mut self) -> io::Result<Vec<u8>> {
+    /// As `next`, but a batch that has a record ends as soon as it `is_due`.
+    pub fn next_until(&mut self, is_due: impl Fn() -> bool) -> Option<io::Result<Vec<u8>>> {
+        let batch = self.batch(is_due).inspect_err(|_| self.range = usize::MAX);
+        batch.map(|batch| (!batch.is_empty()).then_some(batch)).transpose()
+    }
+
+    fn batch(&mut self, is_due: impl Fn() -> bool) -> io::Result<Vec<u8>> {
         let mut batch = Vec::new();
         while let Some(range) = self.wanted.ranges().get(self.range)
             && (batch.len() as u64) < self.store.file_bytes
+            && (batch.is_empty() || !is_due())
         {
             let (feed, from) = (range.feed, self.position.max(range.positions.start));
             let positions = self.covered.first_gap(feed, from..range.positions.end);
@@ -119,8 +126,7 @@ impl Iterator for Export {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let batch = self.batch().inspect_err(|_| self.range = usize::MAX);
-        batch.map(|batch| (!batch.is_empty()).then_some(batch)).transpose()
+        self.next_until(|| false)
     }
 }
 

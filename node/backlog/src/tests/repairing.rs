@@ -54,6 +54,20 @@ fn every_bit_flip_and_truncation_of_a_file_is_found_and_repaired() {
 }
 
 #[test]
+fn a_slow_peer_sends_every_record_in_smaller_batches() {
+    let (_, peer) = with_records(0..20);
+    let store = in_memory(&MemoryVolume::default());
+    let scattered = (0..10).map(|half| FeedRange { feed: 1, positions: 2 * half..2 * half + 1 });
+    let needed = Needed::new(scattered.collect(), ALL_SEEN);
+    let mut export = Export::available(peer, needed.clone());
+    let batches = std::iter::from_fn(|| export.next_until(|| true));
+    let counts: Vec<_> =
+        batches.map(|batch| store.import(&batch.expect("a batch")).expect("an import")).collect();
+    assert_eq!(counts, [1; 10]);
+    assert_eq!(store.missing(&needed).expect("an index").records(), 0);
+}
+
+#[test]
 fn a_deleted_file_is_repaired_even_if_the_index_is_lost_too() {
     for loses_index in [false, true] {
         let ((volume, store), (_, peer), needed) =

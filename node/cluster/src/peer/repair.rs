@@ -22,6 +22,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const RANGES_MAX: usize = 65_536;
 /// How long a peer may be silent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A slow peer sends smaller batches. If a full one took longer than [`STALL_TIMEOUT`], every retry would fail the same way.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -49,8 +51,10 @@ impl Repair for Handler {
         let ranges = request.into_inner().ranges.into_iter();
         let ranges = ranges.map(|range| FeedRange { feed: range.feed, positions: range.start..range.end });
         let export = Export::available(self.0.clone(), Needed::new(ranges.collect(), 0));
-        let batches =
-            stream::unfold(export, |mut export| env::blocking(move || Some((export.next()?, export))));
+        let batches = stream::unfold(export, |mut export| {
+            let deadline = env::now() + BATCH_TIME_MAX;
+            env::blocking(move || Some((export.next_until(|| env::now() >= deadline)?, export)))
+        });
         let chunks = batches.flat_map(|batch| {
             stream::iter(match batch {
                 Ok(batch) => chunks(batch.into()).map(Ok).collect(),
