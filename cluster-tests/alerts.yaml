@@ -351,7 +351,7 @@ tests:
             exp_annotations:
               summary: "The certificate of listeners.tls on n1 expires in 9d 22h 20m 0s. Renew it: the node reloads it automatically, without dropping connections."
 
-  - name: two nodes report the same fleet, and one refuses an expired certificate and a few strangers
+  - name: two nodes report the same fleet, and one refuses an expired certificate and a few from unknown CAs
     interval: 1m
     input_series:
       - series: rookery_tls_client_certificates{job="a", instance="n1", state="valid"}

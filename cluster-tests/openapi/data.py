@@ -79,7 +79,7 @@ def populated(node: Node) -> Iterator[Fixture]:
     viewer_key = node.request("POST", "/api/v1/apikeys", {"name": "grafana", "role": "viewer"})["secret"]
     with ExitStack() as stack:
         # The event `refusal`.
-        _connect(stack, node, "stranger", "wrong")
+        _connect(stack, node, "unknown", "wrong")
         door = _connect(stack, node, "door/1")
         # The event `denial`.
         door.publish("secret", qos=1)
