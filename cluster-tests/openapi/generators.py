@@ -42,8 +42,10 @@ class Generators:
         return importlib.import_module(package)
 
     def openapi_python_client(self) -> ModuleType:
+        (self._directory / "httpx.yaml").write_text("content_type_overrides: {text/plain: application/octet-stream}\n")
         # A warning means that a model or an operation was omitted.
-        self._run("openapi-python-client generate --path openapi.json --output-path httpx-client --fail-on-warning")
+        options = "--output-path httpx-client --config httpx.yaml --fail-on-warning"
+        self._run(f"openapi-python-client generate --path openapi.json {options}")
         return self._import(self._directory / "httpx-client", "rookery_client")
 
     def python(self) -> ModuleType:

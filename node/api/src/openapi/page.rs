@@ -30,7 +30,8 @@ openapi-generator-cli generate -i openapi.json -o client -g typescript-fetch -p 
 ```
 
 Without its option, the Go client rejects fields that a later release adds, and the TypeScript client exports two types
-named `PublishRequest`. Enums are closed, so regenerate the client when you upgrade. Set the client's base URL to a node's
+named `PublishRequest`. openapi-python-client omits `importFlows`, with a warning, unless its `content_type_overrides` maps
+`text/plain` to `application/octet-stream`. Enums are closed, so regenerate the client when you upgrade. Set the client's base URL to a node's
 API address, and its bearer token to an API key. Generated clients buffer the whole response, so call `GET /api/v1/live`
 with `events`, or use a library for server-sent events.
 ";

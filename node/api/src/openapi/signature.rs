@@ -107,11 +107,9 @@ fn binary() -> Value {
     json!({ "schema": { "type": "string", "format": "binary" } })
 }
 
-/// Described as a file, because openapi-python-client omits an operation that takes `text/plain`. The extractor accepts
-/// any content type.
 impl Input for TextBody {
     fn describe(operation: &mut Operation<'_>) {
-        operation.takes_body("application/octet-stream", binary(), true);
+        operation.takes_body("text/plain", json!({ "schema": { "type": "string" } }), true);
     }
 }
 
