@@ -162,8 +162,9 @@ pub enum TlsCommand {
     #[command(after_long_help = "Examples:\n  rookery tls rotate-ca\n  rookery tls rotate-ca --finish")]
     RotateCa(RotateArgs),
     /// List the certificates in a directory, the first to expire first.
-    ///
-    /// A renewed device is listed with its earlier certificate until `rookery tls confirm`.
+    #[command(
+        after_help = "A renewed device is listed with its earlier certificate until `rookery tls confirm`."
+    )]
     Ls {
         /// List only NAME.pem. With --all, NAME may also be a Common Name or a serial number.
         #[arg(value_name = "NAME")]
@@ -176,8 +177,9 @@ pub enum TlsCommand {
         all: bool,
     },
     /// Show when the certificates, revocation lists and API keys of a running cluster expire.
-    ///
-    /// Also lists the client certificates that the nodes have seen in handshakes, the earliest expiry first.
+    #[command(
+        after_help = "Also lists the client certificates that the nodes have seen in handshakes, the earliest expiry first."
+    )]
     Status {
         #[command(flatten)]
         node: NodeArgs,
