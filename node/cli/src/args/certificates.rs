@@ -166,13 +166,14 @@ pub enum TlsCommand {
         after_help = "A renewed device is listed with its earlier certificate until `rookery tls confirm`."
     )]
     Ls {
-        /// List only NAME.pem. With --all, NAME may also be a Common Name or a serial number.
+        /// List only NAME.pem.
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// The directory.
         #[arg(long, default_value = ".")]
         dir: PathBuf,
-        /// List every certificate in the ledger, including replaced and deleted ones.
+        /// List every certificate in the ledger, including replaced and deleted ones. NAME may then also be a Common Name
+        /// or a serial number.
         #[arg(long)]
         all: bool,
     },
