@@ -83,7 +83,7 @@ pub trait Cluster: Send + Sync {
     /// Whether anything waits in the queue. It may, whatever the guarantee is now.
     fn has_backlog(&self, flow: &str) -> bool;
 
-    /// That of a site bridge includes its urgent flow. `None`: this node does not read the queue, or has no lease.
+    /// The backlog, with that of a site's urgent flow. `None`: this node does not read the queue, or has no lease.
     fn backlog_if_reader(&self, _flow: &str) -> Option<Backlog> {
         None
     }
