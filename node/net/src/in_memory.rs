@@ -1,18 +1,22 @@
 //! Clients in the process of the node, for measurements with more of them than a process may have descriptors. In a build
 //! with the feature `in-memory`, these types take the place of mio's: the event loops read and write buffers, and run
-//! otherwise as always. Such a node serves nobody over TCP.
+//! otherwise as always. A client that connects over TCP, such as a latency probe, is bridged by a thread of its own.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::thread;
 
 use mio::event::Source;
 use mio::{Interest, Registry, Token};
 use parking_lot::Mutex;
 
 use super::mailbox::{Mailbox, ToLoop};
+
+/// The bits of a client's number that select its IP address. The others can tell its connections apart.
+pub const ADDRESS_MASK: u32 = 0x00ff_ffff;
 
 /// The open listeners, one for each event loop.
 static LISTENERS: LazyLock<Mutex<HashMap<SocketAddr, Vec<Arc<AcceptQueue>>>>> = LazyLock::new(Mutex::default);
@@ -49,13 +53,16 @@ pub trait Clients: Send + Sync + 'static {
     /// Everything is taken at once, so `bytes` are whole packets.
     fn receive(&self, client: u32, bytes: &[u8]);
 
-    /// The node sends nothing more.
+    /// The node sends nothing more. May be called more than once.
     fn ended(&self, client: u32);
 }
 
-/// A connection: one pointer, so that it takes as much of the node's memory as a socket of the system.
+/// The client's end of a connection.
 #[derive(Clone)]
-pub struct TcpStream(Arc<Stream>);
+pub struct Connection(Arc<Stream>);
+
+/// The node's end of a connection: one pointer, so that it takes as much of the node's memory as a kernel socket.
+pub(super) struct TcpStream(Arc<Stream>);
 
 struct Stream {
     client: u32,
@@ -71,7 +78,7 @@ struct Inbox {
     has_ended: bool,
 }
 
-impl TcpStream {
+impl Connection {
     /// The connection of a client, by its number. The node does not know of it yet.
     pub fn new(client: u32, clients: Arc<dyn Clients>) -> Self {
         let (inbox, owner) = (Mutex::default(), OnceLock::new());
@@ -92,7 +99,7 @@ impl TcpStream {
         let loops = listeners.get(&address).ok_or(io::ErrorKind::ConnectionRefused)?;
         let accept_queue = loops[self.0.client as usize % loops.len()].clone();
         drop(listeners);
-        accept_queue.waiting.lock().push_back(self.clone());
+        accept_queue.waiting.lock().push_back(TcpStream(self.0.clone()));
         accept_queue.owner.get().into_iter().for_each(Owner::notify);
         Ok(())
     }
@@ -109,8 +116,10 @@ impl TcpStream {
         self.0.owner.get().into_iter().for_each(Owner::notify);
         !had_ended
     }
+}
 
-    /// A client over TCP is turned away: its connection has ended.
+impl TcpStream {
+    /// A socket that another part of the node hands over is turned away: its connection has ended.
     pub(super) fn from_std(_: std::net::TcpStream) -> Self {
         let inbox = Mutex::new(Inbox { has_ended: true, ..Inbox::default() });
         Self(Arc::new(Stream { client: 0, clients: None, inbox, owner: OnceLock::new() }))
@@ -125,16 +134,27 @@ impl TcpStream {
     }
 
     pub(super) fn shutdown(&self, _: Shutdown) -> io::Result<()> {
+        self.end();
+        Ok(())
+    }
+
+    fn end(&self) {
         if let Some(clients) = &self.0.clients {
             clients.ended(self.0.client);
         }
-        Ok(())
     }
 
     /// Each client has an address of its own.
     pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
         const FIRST: u32 = 0x0a00_0000;
-        Ok((Ipv4Addr::from_bits(FIRST + self.0.client), 1024).into())
+        Ok((Ipv4Addr::from_bits(FIRST + (self.0.client & ADDRESS_MASK)), 1024).into())
+    }
+}
+
+/// The node closes a connection that it refuses by dropping it.
+impl Drop for TcpStream {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 
@@ -148,6 +168,12 @@ impl Read for &TcpStream {
         buffer[..read].copy_from_slice(&inbox.bytes[..read]);
         // An idle client keeps no buffer.
         inbox.bytes = inbox.bytes.split_off(read);
+        let is_end_unread = read > 0 && inbox.has_ended;
+        drop(inbox);
+        // A loop stops at a short read, and the notification of the end may have been used up by this one.
+        if is_end_unread {
+            self.0.owner.get().into_iter().for_each(Owner::notify);
+        }
         Ok(read)
     }
 }
@@ -190,8 +216,6 @@ struct AcceptQueue {
 /// A listener of one event loop.
 pub(super) struct TcpListener {
     accept_queue: Arc<AcceptQueue>,
-    /// Keeps the address.
-    _socket: std::net::TcpListener,
 }
 
 impl TcpListener {
@@ -199,14 +223,20 @@ impl TcpListener {
         let accept_queue = Arc::<AcceptQueue>::default();
         if let Ok(address) = socket.local_addr() {
             LISTENERS.lock().entry(address).or_default().push(accept_queue.clone());
+            thread::spawn(move || bridge_all(&socket, address));
         }
-        Self { accept_queue, _socket: socket }
+        Self { accept_queue }
     }
 
     pub fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let stream = self.accept_queue.waiting.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
-        let address = stream.peer_addr()?;
-        Ok((stream, address))
+        loop {
+            let stream = self.accept_queue.waiting.lock().pop_front().ok_or(io::ErrorKind::WouldBlock)?;
+            // With a kernel socket, the loop learns from its first event that the client has given up.
+            if !stream.0.inbox.lock().has_ended {
+                let address = stream.peer_addr()?;
+                return Ok((stream, address));
+            }
+        }
     }
 }
 
@@ -222,5 +252,40 @@ impl Source for TcpListener {
 
     fn deregister(&mut self, _: &Registry) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Accepts the TCP clients of a listener until the process ends.
+fn bridge_all(listener: &std::net::TcpListener, address: SocketAddr) -> io::Result<()> {
+    listener.set_nonblocking(false)?;
+    loop {
+        let (socket, peer) = listener.accept()?;
+        let client = ADDRESS_MASK - u32::from(peer.port());
+        thread::spawn(move || bridge(socket, client, address));
+    }
+}
+
+/// Forwards what a TCP client sends, until it closes its connection.
+fn bridge(mut socket: std::net::TcpStream, client: u32, address: SocketAddr) -> io::Result<()> {
+    let connection = Connection::new(client, Arc::new(Bridged(socket.try_clone()?)));
+    connection.connect(address)?;
+    let mut buffer = [0; 4096];
+    while let Ok(read @ 1..) = socket.read(&mut buffer) {
+        connection.send(&buffer[..read]);
+    }
+    connection.close();
+    Ok(())
+}
+
+/// A TCP client. Writes block, so it must keep reading. If the socket fails, [`bridge`] closes the connection.
+struct Bridged(std::net::TcpStream);
+
+impl Clients for Bridged {
+    fn receive(&self, _: u32, bytes: &[u8]) {
+        let _ = (&self.0).write_all(bytes);
+    }
+
+    fn ended(&self, _: u32) {
+        let _ = self.0.shutdown(Shutdown::Both);
     }
 }

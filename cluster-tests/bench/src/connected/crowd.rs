@@ -11,7 +11,7 @@ use cluster_tests::mqtt::{
     AckKind, Options, Packet, Prop, Props, Publish, Version, ack, connect, decode, disconnect, prop, publish,
     subscribe,
 };
-use net::in_memory::{Clients, TcpStream};
+use net::in_memory::{Clients, Connection};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Clients that wait for an answer at the same time.
@@ -124,7 +124,7 @@ struct Progress {
 pub struct Crowd {
     broker: SocketAddr,
     people: People,
-    streams: OnceLock<Vec<TcpStream>>,
+    streams: OnceLock<Vec<Connection>>,
     now: Mutex<Option<Arc<Progress>>>,
 }
 
@@ -135,11 +135,11 @@ impl Crowd {
         let crowd = Arc::new(Self { broker, people, streams, now });
         crowd
             .streams
-            .get_or_init(|| (0..people.clients as u32).map(|n| TcpStream::new(n, crowd.clone())).collect());
+            .get_or_init(|| (0..people.clients as u32).map(|n| Connection::new(n, crowd.clone())).collect());
         crowd
     }
 
-    fn streams(&self) -> &[TcpStream] {
+    fn streams(&self) -> &[Connection] {
         self.streams.get().map_or(&[], Vec::as_slice)
     }
 
