@@ -15,6 +15,7 @@ mod flows;
 mod growth;
 mod isolation;
 mod links;
+mod live_fleet;
 mod page;
 mod presubscription;
 mod queues;
@@ -29,12 +30,15 @@ mod usage;
 mod workloads;
 
 use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use cluster_tests::args::{at_least, duration};
 use cluster_tests::attack::siege::{self, Siege};
 use cluster_tests::cluster::{Cluster, threads};
+use cluster_tests::load::relay;
 use cluster_tests::reconnect;
 use cluster_tests::report::{environment, write_section};
 
@@ -81,6 +85,8 @@ enum Scenario {
     /// A million connected clients over an in-memory transport.
     #[cfg(feature = "in-memory")]
     Connected(connected::Args),
+    /// A million connected devices on three nodes: the operator's tools, a killed leader, a rolling restart.
+    LiveFleet(live_fleet::Args),
     /// 150,000 TCP connections to ten nodes, one of which is killed.
     Sockets {
         #[command(flatten)]
@@ -99,6 +105,13 @@ enum Scenario {
     /// A load process of `sockets`.
     #[command(hide = true)]
     SocketsLoad { config: String },
+    /// A node of `live-fleet`, with the in-process transport.
+    #[cfg(feature = "in-memory")]
+    #[command(hide = true)]
+    Serve(live_fleet::node::Args),
+    /// A load process of `live-fleet --transport tls`.
+    #[command(hide = true)]
+    Relay { listener: SocketAddr, ca_file: PathBuf },
     /// One point of `curves`, in a fresh process.
     #[cfg(feature = "in-memory")]
     #[command(hide = true)]
@@ -173,6 +186,7 @@ fn run(scenario: Scenario) -> Failures {
             return output.with_failures("sockets", table, Vec::from_iter(failure));
         }
         Scenario::Fleet(args) => return fleet::run(&args),
+        Scenario::LiveFleet(args) => return live_fleet::run(&args),
         Scenario::Restarts(args) => return restarts::run(&args),
         Scenario::ColdStart(args) => return cold_start::run(&args),
         Scenario::Rebalance(args) => return rebalance::run(&args),
@@ -186,6 +200,9 @@ fn run(scenario: Scenario) -> Failures {
         Scenario::Growth(args) => growth::run(&args)?,
         Scenario::Curves(args) => curves::run(&args)?,
         Scenario::SocketsLoad { config } => sockets::serve(&config)?,
+        Scenario::Relay { listener, ca_file } => relay::run(listener, &ca_file)?,
+        #[cfg(feature = "in-memory")]
+        Scenario::Serve(args) => live_fleet::node::serve(args)?,
         #[cfg(feature = "in-memory")]
         Scenario::Connected(args) => connected::run(&args)?,
         #[cfg(feature = "in-memory")]

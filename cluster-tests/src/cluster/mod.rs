@@ -64,6 +64,8 @@ pub struct Setup {
     pub binary: Option<PathBuf>,
     /// `KEY=VALUE` for `--set` of every node.
     pub settings: Vec<String>,
+    /// An existing directory for the nodes' logs, which then outlive the cluster.
+    pub log_dir: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -165,6 +167,7 @@ impl Cluster {
                 }
                 node.configure_tls(&setup.encrypted);
                 node.settings.clone_from(&setup.settings);
+                node.log_dir.clone_from(&setup.log_dir);
                 if let Some(binary) = &setup.binary {
                     node.set_binary(binary);
                 }
@@ -258,9 +261,24 @@ impl Cluster {
 
     /// Starts another process that is not in a cluster, and returns its number.
     pub fn spawn_another(&mut self) -> usize {
+        let node = self.next_node();
+        self.spawn(node)
+    }
+
+    /// Like [`spawn_another`](Self::spawn_another), with the binary, `--set` options and log directory of node `i`.
+    pub fn spawn_like(&mut self, i: usize) -> usize {
+        let mut node = self.next_node();
+        node.copy_setup(self.node(i));
+        self.spawn(node)
+    }
+
+    fn next_node(&mut self) -> Node {
         let name = format!("n{}", self.nodes.len() + 1);
         let ports = self.ports.node();
-        let mut node = Node::new(&name, self.path(), ports);
+        Node::new(&name, self.path(), ports)
+    }
+
+    fn spawn(&mut self, mut node: Node) -> usize {
         node.spawn();
         node.wait_live();
         self.nodes.push(node);

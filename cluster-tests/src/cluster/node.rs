@@ -38,6 +38,8 @@ pub struct Node {
     variables: Vec<(String, String)>,
     /// `KEY=VALUE` for `--set`.
     pub(super) settings: Vec<String>,
+    /// The directory of the log, if that is to outlive the node's own.
+    pub(super) log_dir: Option<PathBuf>,
     /// The cgroups that the process joins before it starts.
     pub(super) cgroups: Vec<PathBuf>,
     child: Option<Child>,
@@ -61,9 +63,17 @@ impl Node {
             descriptors: None,
             variables: Vec::new(),
             settings: Vec::new(),
+            log_dir: None,
             cgroups: Vec::new(),
             child: None,
         }
+    }
+
+    /// Takes over another node's binary, `--set` options and log directory.
+    pub(super) fn copy_setup(&mut self, other: &Node) {
+        self.binary.clone_from(&other.binary);
+        self.settings.clone_from(&other.settings);
+        self.log_dir.clone_from(&other.log_dir);
     }
 
     /// Adds configuration as TOML: keys of `[cluster]`, then other tables.
@@ -112,7 +122,10 @@ impl Node {
     }
 
     pub fn log_file(&self) -> PathBuf {
-        self.dir.join("log")
+        match &self.log_dir {
+            Some(dir) => dir.join(format!("{}.log", self.name)),
+            None => self.dir.join("log"),
+        }
     }
 
     pub fn log(&self) -> String {

@@ -9,6 +9,7 @@
 //! - [`Sequence`] fills and drains the backlog of one session.
 //! - [`StreamHistory`] fills a stream and reads it.
 //! - [`Jobs`] fills a work queue, and [`Workers`] drain it.
+//! - [`mux`] carries many connections over one socket, and [`relay`] turns them into TLS connections.
 
 mod engine;
 mod fleet;
@@ -16,9 +17,11 @@ pub mod frames;
 mod idle;
 mod jobs;
 mod link;
+pub mod mux;
 mod priority;
 mod probe;
 mod publisher;
+pub mod relay;
 mod sequence;
 mod sessions;
 mod steady;
