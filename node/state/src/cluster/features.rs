@@ -379,6 +379,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// A new API key displaces an expired one if the table is full.
+    pub(crate) fn evicts_expired_api_keys(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A new flow gets an [ID](crate::Flow::id).
     #[inline]
     pub(crate) fn assigns_flow_ids(&self) -> bool {

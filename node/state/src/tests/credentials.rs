@@ -136,3 +136,29 @@ fn a_previous_credential_lasts_until_its_grace_period_ends_or_the_user_changes()
         assert!(rig.state.settings().login_candidates("ann").iter().all(|(_, user)| *user != old));
     }
 }
+
+#[test]
+fn a_new_key_displaces_only_the_oldest_expired_one_from_a_full_table() {
+    use crate::limits::API_KEYS_MAX;
+    const FULL: Outcome = Outcome::Unchanged(Unchanged::Full);
+    let has = |rig: &Rig, name| rig.state.settings().api_keys.get(name).is_some();
+    for (release, expected) in [(release::V0_3, FULL), (release::V0_4, Outcome::Ok)] {
+        let mut rig = Rig::at(release).with_nodes(1);
+        for (name, for_ms) in [("late", 2_000), ("oldest", 1_000), ("valid", 9_000)] {
+            assert_eq!(rig.run(1, add_key(name, name, Some(for_ms))), Outcome::Ok);
+        }
+        for number in 3..API_KEYS_MAX {
+            assert_eq!(rig.run(1, add_key(&number.to_string(), "x", None)), Outcome::Ok);
+        }
+        assert_eq!(rig.run(1, add_key("first", "x", None)), FULL);
+        rig.tick(2_000);
+        assert_eq!(rig.run(1, add_key("valid", "x", None)), Outcome::Unchanged(Unchanged::Exists));
+        assert!(has(&rig, "oldest"), "a refused key displaces nothing");
+        assert_eq!(rig.run(1, add_key("first", "x", None)), expected);
+        assert_eq!(has(&rig, "oldest"), expected == FULL);
+        assert!(has(&rig, "late"));
+        assert_eq!(rig.run(1, add_key("second", "x", None)), expected);
+        assert_eq!(rig.run(1, add_key("third", "x", None)), FULL);
+        assert_eq!(rig.state.settings().api_key_count(), API_KEYS_MAX);
+    }
+}

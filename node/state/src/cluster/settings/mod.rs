@@ -45,8 +45,8 @@ pub struct Ban {
     pub until_ms: Option<u64>,
 }
 
-/// An API key. An expired one stays until it is removed: without any key, the API is open to programs on this
-/// machine, and an expiry must not open it.
+/// An API key. An expired one stays until it is removed, or a new key needs its slot: without any key, the API is open to
+/// programs on this machine, and an expiry must not open it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
     pub role: Role,
@@ -437,6 +437,15 @@ impl Settings {
         }
         self.api_keys.insert(Arc::clone(name), key);
         Ok(())
+    }
+
+    /// Removes the key that expired first, if any has expired.
+    fn evict_expired_api_key(&mut self, clock_ms: u64) {
+        let expired = self.api_keys.sorted().filter(|(_, key)| key.is_over(clock_ms));
+        let oldest = expired.min_by_key(|(_, key)| key.until_ms).map(|(name, _)| Arc::clone(name));
+        if let Some(name) = oldest {
+            self.api_keys.remove(&name);
+        }
     }
 
     pub(crate) fn set_rules(&mut self, rules: Rules, revision: u64) {

@@ -36,6 +36,7 @@ impl Cluster {
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
         let allows_many_users = self.allows_many_users();
         let assigns_flow_ids = self.assigns_flow_ids();
+        let evicts_expired_api_keys = self.evicts_expired_api_keys();
         if matches!(change, Change::SetFlow { name, .. } if self.has_tenant_registry() && self.lacks_tenant_of(name))
         {
             return Err(Unchanged::NotFound);
@@ -57,6 +58,14 @@ impl Cluster {
                 settings.change(change, self.clock.now_ms)?;
                 settings.flows.assign_id(name);
                 Ok(Some(change.clone()))
+            }
+            Change::AddApiKey { .. } if evicts_expired_api_keys => {
+                let mut added = settings.change(change, self.clock.now_ms);
+                if added == Err(Unchanged::Full) {
+                    settings.evict_expired_api_key(self.clock.now_ms);
+                    added = settings.change(change, self.clock.now_ms);
+                }
+                added.map(|_| Some(change.clone()))
             }
             _ => Ok(settings.change(change, self.clock.now_ms)?.then(|| change.clone())),
         }
