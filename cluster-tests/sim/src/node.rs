@@ -13,7 +13,7 @@ use cluster::peer::{self, Authority, Keyring, Secret};
 use cluster::raft::{self, Change, NodeConfig, Snapshots};
 use cluster::store::{Identity, LogStore, MemoryDisk, MemorySync};
 use futures_util::TryStreamExt;
-use server::{Member, Parts};
+use server::{DowntimePolicy, Member, Parts};
 use session::{Context, Limits};
 use state::limits::{DelayPolicy, NodeLimits, QueueLimits};
 use state::{FEATURE_LEVEL, NodeId, NodeInfo};
@@ -303,6 +303,7 @@ impl Machine {
             // By default, the first user would lock out all other clients.
             permissions: Permissions { no_match: NoMatch::Allow, ..Permissions::default() },
             delayed_limits: DelayPolicy::default(),
+            downtime: DowntimePolicy::default(),
             disk: Arc::default(),
             runtime: Handle::current(),
         })

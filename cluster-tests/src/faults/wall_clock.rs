@@ -15,6 +15,7 @@ use crate::cluster::Node;
 pub struct WallClock {
     library: PathBuf,
     offset: File,
+    boot_id: PathBuf,
     _dir: TempDir,
 }
 
@@ -30,15 +31,35 @@ impl WallClock {
         let offset = File::create(&path)?;
         offset.write_all_at(&0_i32.to_ne_bytes(), 0)?;
         let define = format!("-DOFFSET_FILE={path:?}");
+        let boot_id = dir.path().join("boot_id");
+        let define_boot_id = format!("-DBOOT_ID_FILE={boot_id:?}");
         let output = library.to_string_lossy().into_owned();
-        run("cc", &["-O1", "-shared", "-fPIC", &define, "-o", &output, &source.to_string_lossy(), "-ldl"])
-            .map_err(io::Error::other)?;
-        Ok(WallClock { library, offset, _dir: dir })
+        run(
+            "cc",
+            &[
+                "-O1",
+                "-shared",
+                "-fPIC",
+                &define,
+                &define_boot_id,
+                "-o",
+                &output,
+                &source.to_string_lossy(),
+                "-ldl",
+            ],
+        )
+        .map_err(io::Error::other)?;
+        Ok(WallClock { library, offset, boot_id, _dir: dir })
     }
 
     /// Makes the node use this clock from its next start.
     pub fn install(&self, node: &mut Node) {
         node.set_variable("LD_PRELOAD", &self.library.to_string_lossy());
+    }
+
+    /// Makes nodes that start from now on see a machine that has been rebooted. Its uptime is unaffected.
+    pub fn reboot(&self) {
+        fs::write(&self.boot_id, format!("{:032x}", crate::wait::wall_ms())).expect("the boot ID is written");
     }
 
     /// Steps the clock to this many seconds ahead of the true time.

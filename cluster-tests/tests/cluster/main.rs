@@ -43,6 +43,7 @@ mod delivery_events;
 mod destructive;
 mod disk_erasure;
 mod disk_full;
+mod downtime;
 mod drain;
 mod durability;
 mod early_workers;

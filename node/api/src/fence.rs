@@ -108,14 +108,14 @@ impl Consistency {
             if member.is_retired() {
                 return Err(ApiError::new(ErrorKind::Unavailable, server::archive::RETIRED));
             }
-            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
+            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(node, route)) };
         }
         if has_api_key && route.role.is_some() && !WITH_UNCONFIRMED_KEY.contains(&route.id) {
-            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(route)) };
+            return if confirm(node).await { Ok(Self::Confirmed) } else { Err(refusal(node, route)) };
         }
         // Scrapes and probes must not wait for the log.
         let is_current = if route.id == METRICS {
-            local.has_lease()
+            local.has_lease() && local.is_clock_known()
         } else if route.is_versioned() {
             tokio::time::timeout(BEST_EFFORT_TIMEOUT, local.try_confirm_current()).await == Ok(true)
         } else {
@@ -144,7 +144,18 @@ pub(super) async fn wait_for_lease(node: &Node) -> bool {
     has_lease || confirm(node).await
 }
 
-pub(super) fn refusal(route: &Route) -> ApiError {
+pub(super) fn refusal(node: &Node, route: &Route) -> ApiError {
+    if let Some(member) = node.member()
+        && member.broker.node.has_lease()
+        && !member.broker.node.is_clock_known()
+    {
+        let what = match member.clock_doubt() {
+            Some(doubt) => format!("{doubt}: {}", doubt.remedy()),
+            None => "this node is determining how long the cluster was down; retry, or see `rookery alarms`"
+                .to_owned(),
+        };
+        return ApiError::new(ErrorKind::Unavailable, what);
+    }
     let what = if needs_lease(route) {
         "this node has no lease from a quorum, so its state may be stale; use another node, or see `rookery cluster status`"
     } else {

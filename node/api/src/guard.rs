@@ -179,7 +179,7 @@ pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
             env::wall_ms() < identity.expires_at_ms && identity.tenant.as_ref().is_none_or(is_current)
         }
         Admission::Key { secret, .. } => node.member().is_some_and(|member| {
-            let now_ms = member.broker.clock().now_ms();
+            let now_ms = member.broker.node.credential_clock_ms();
             let state = member.broker.state();
             state.settings().find_api_key(secret).is_some_and(|(_, key)| !key.is_over(now_ms))
         }),
@@ -213,7 +213,7 @@ impl Guard {
                     && consistency == Consistency::MaybeStale
                     && Credentials::of(&parts.headers).is_some() =>
             {
-                fence::refusal(route).into_response()
+                fence::refusal(&self.node, route).into_response()
             }
             (Err(refusal), _) => refusal.into_response(),
             // The node has opened its data meanwhile.
@@ -222,7 +222,7 @@ impl Guard {
                     && fence::needs_lease(route)
                     && self.node.member().is_some() =>
             {
-                fence::refusal(route).into_response()
+                fence::refusal(&self.node, route).into_response()
             }
             (Ok(caller), _) => {
                 let credential = caller.admission.credential(&self.node);
@@ -354,7 +354,7 @@ impl Guard {
             return Some(Admission::Token { token: token.clone(), secret: secret.clone() });
         }
         let member = self.node.member()?;
-        let now_ms = member.broker.clock().now_ms();
+        let now_ms = member.broker.node.credential_clock_ms();
         let state = member.broker.state();
         let (name, key) = state.settings().find_api_key(secret)?;
         let is_it = !key.is_over(now_ms) && is_called(name);

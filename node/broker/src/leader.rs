@@ -16,6 +16,8 @@ use crate::publish::delayed::DelayedMessages;
 
 /// How often a node reports its wall clock.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often it does while the downtime is unknown. The clock may be held for long, and would fall behind by a report's age.
+const RESTART_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Clients and routes named in one sweep, so that none holds the log up for long.
 pub const SWEEP_MAX: usize = 512;
 
@@ -46,7 +48,8 @@ impl LeaderDuties {
                 _ = ticks.tick() => {
                     let now = env::now();
                     let is_idle = self.node.log.idle_ticks().begin_tick();
-                    if now.saturating_duration_since(reported) >= WALL_CLOCK_INTERVAL {
+                    let interval = if self.node.is_clock_known() { WALL_CLOCK_INTERVAL } else { RESTART_REPORT_INTERVAL };
+                    if now.saturating_duration_since(reported) >= interval {
                         reported = now;
                         self.node.report_wall_clock();
                     }
@@ -92,13 +95,15 @@ impl LeaderDuties {
     }
 
     /// The command that advances the cluster's clock. `elapsed_ms`: since this node's last one, or since it leads.
-    fn tick(&self, elapsed_ms: u64) -> Command {
+    pub(crate) fn tick(&self, elapsed_ms: u64) -> Command {
         if self.node.is_clock_known() {
             Command::Clock { now_ms: self.node.clock.lead() }
         } else {
             // Only measures the wait for the other nodes. Their reports decide how much the clock has missed.
-            let clock_ms = self.node.state().cluster().clock_ms();
-            Command::Clock { now_ms: clock_ms + elapsed_ms.min(CLOCK_STEP_MAX_MS) }
+            let state = self.node.state();
+            let step_ms =
+                if state.cluster().awaits_wall_clock() { 0 } else { elapsed_ms.min(CLOCK_STEP_MAX_MS) };
+            Command::Clock { now_ms: state.cluster().clock_ms() + step_ms }
         }
     }
 

@@ -90,7 +90,7 @@ pub use log::credential::{inherit_credential, with_credential};
 pub use mqtt::topic::as_level;
 pub use node::NodeServices;
 pub use node::clients::Clients;
-pub use node::clock::ClusterClock;
+pub use node::clock::{ClusterClock, SteadyTime};
 pub use node::views::View;
 pub use observe::drops::{DropStage, DropSummary, Drops};
 pub use observe::{audit, events, telemetry, trace};

@@ -67,7 +67,9 @@ pub fn run(sources: SourceArgs, dry_run: bool, yes: bool, format: Format) -> Res
     }
     out::confirm("Create a new cluster from this node's data? The old cluster must never run again.", yes)?;
     let address = config.advertised_peer().to_string();
-    let (cluster, missing) = survivor.found_successor(config.node_name(), address).map_err(failed)?;
+    let downtime = server::DowntimePolicy::from(&config.cluster);
+    let (cluster, missing) =
+        survivor.found_successor(config.node_name(), address, downtime).map_err(failed)?;
     if missing > 0 {
         out::say(&format!(
             "warning: {missing} stored messages are missing or damaged on this node. Their consumers will stop at the \

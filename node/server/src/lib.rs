@@ -68,6 +68,7 @@ pub use reach::{Heard, Reach};
 pub use recover::Survivor;
 pub use reload::{ReloadError, reload};
 pub use restore::{BackupStream, RestoreSource};
+pub use steady_clock::{Doubt, DowntimePolicy};
 pub use survey::{Lag, Laggard, Surveys};
 pub use trends::{TrendSample, Trends};
 

@@ -26,7 +26,7 @@ use super::disk::Disk;
 use super::drain;
 use super::error::StartError;
 use super::host::Host;
-use super::steady_clock::SteadyClock;
+use super::steady_clock::{Doubt, DowntimePolicy, SteadyClock};
 use super::system_memory::{self, SystemMemory};
 
 /// Pause between attempts to store a new epoch on disk.
@@ -53,6 +53,7 @@ pub struct Parts {
     pub permissions: Permissions,
     /// What clients may add to the delayed messages.
     pub delayed_limits: DelayPolicy,
+    pub downtime: DowntimePolicy,
     pub disk: Arc<Disk>,
     pub events: Arc<broker::events::EventLog>,
     /// The runtime of Raft, gRPC and `apply`.
@@ -80,6 +81,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Why this node does not tell the cluster how long it was down.
+    pub fn clock_doubt(&self) -> Option<Doubt> {
+        self.clock.doubt()
+    }
+
     /// Starts Raft and everything that depends on it. Clients are accepted only once an epoch has started.
     ///
     /// # Errors
@@ -114,7 +120,7 @@ impl Member {
         let forwarding =
             ForwardConfig { queue_bytes, queue_qos0_bytes: queue_bytes / 2, ..ForwardConfig::default() };
         let forwarder = Forwarder::start(forwarding, me, dial.clone(), stopped.clone());
-        let clock = SteadyClock::resume(parts.identity.clone()).await;
+        let clock = SteadyClock::resume(parts.identity.clone(), parts.downtime).await;
         let lease = Lease::new(env::blocking(PauseWitnesses::of_this_machine).await);
         let epoch_ended = Arc::new(Notify::new());
         let services = NodeServices {
@@ -126,10 +132,7 @@ impl Member {
             messages: parts.messages,
             memory: parts.memory,
             disk_is_short: Box::new(move || parts.disk.is_short()),
-            steady_ms: Box::new({
-                let clock = clock.clone();
-                move || clock.now_ms()
-            }),
+            steady_time: clock.clone(),
             runtime: parts.runtime.clone(),
             start_epoch: Box::new({
                 let epoch_ended = epoch_ended.clone();

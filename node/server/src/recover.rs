@@ -8,7 +8,7 @@ use cluster::raft::{Snapshots, Stopped};
 use cluster::store::{DataDir, Identity, LogOptions, LogStore, OpenError};
 use state::{NodeId, Succession};
 
-use super::steady_clock::StoppedClock;
+use super::steady_clock::{DowntimePolicy, StoppedClock};
 use super::{StartError, founding};
 
 /// A stopped node that holds a copy of its cluster's state. While this exists, the node cannot start.
@@ -63,19 +63,22 @@ impl Survivor {
     /// Blocks.
     ///
     /// # Errors
-    /// A disk error; the system gives no random numbers.
+    /// A disk error; the system gives no random numbers; the date cannot be trusted.
     pub fn found_successor(
         &mut self,
         name: String,
         peer_addr: String,
+        downtime: DowntimePolicy,
     ) -> Result<(ClusterId, u64), StartError> {
+        let clock = StoppedClock::of(&self.identity);
+        let last_ms = self.stopped.state.cluster().wall_ms(self.node());
+        let away_ms = last_ms
+            .map_or(Ok(0), |last_ms| clock.since_ms(last_ms, downtime))
+            .map_err(|doubt| StartError::Change(format!("{doubt}: {}", doubt.remedy())))?;
         self.dir.clear_successor().map_err(StartError::Runtime)?;
         let successor = self.dir.successor();
         let identity = Arc::new(Identity::open(&successor).map_err(StartError::Open)?);
         let founder = Member { node: identity.node_id(), name, peer_addr };
-        let clock = StoppedClock::of(&self.identity);
-        let away_ms =
-            self.stopped.state.cluster().wall_ms(self.node()).map_or(0, |last_ms| clock.since_ms(last_ms));
         let state = &mut self.stopped.state;
         let wills = state.prepare_for_new_cluster(away_ms);
         let ancestor = Some(self.cluster.to_string());

@@ -91,6 +91,7 @@ fn not_ready(node: &Node) -> Vec<String> {
         Some(member) => {
             reasons.extend(member.raft.rejoin().incomplete().map(|incomplete| incomplete.to_string()));
             reasons.extend(member.raft.watchdog().stall().map(|stall| stall.to_string()));
+            reasons.extend(member.clock_doubt().map(|doubt| format!("{doubt}: {}", doubt.remedy())));
             let checks = [
                 (
                     member.raft.leadership().present_leader().is_some(),

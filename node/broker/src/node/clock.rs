@@ -19,6 +19,16 @@ use crate::log::{Proposal, Urgency};
 
 /// The cluster's clock advances in steps of this.
 pub const TICK_MS: u64 = 250;
+
+/// A wall clock that does not change when the machine's clock is set, milliseconds.
+pub trait SteadyTime: Send + Sync {
+    /// `None`: the machine was off, and its date cannot be trusted to say for how long.
+    fn now_ms(&self) -> Option<u64>;
+
+    /// Reads the clock, and writes off any such downtime: the cluster has determined the time without this node.
+    fn settle(&self) -> u64;
+}
+
 /// The replicated clock as this node sees it, milliseconds.
 pub struct ClusterClock(ArcSwap<Estimate>);
 
@@ -108,7 +118,13 @@ impl LocalNode {
     /// Records whether `state` knows how long the cluster was down before this epoch. Returns true if it has just
     /// learned that.
     pub(crate) fn update_clock_known(&self, state: &State) -> bool {
-        let known = state.cluster().is_clock_settled(self.me);
+        let cluster = state.cluster();
+        let is_up = cluster.node(self.me).is_some_and(|node| node.up);
+        // An epoch that ends during the wait has not learned the time, and must not write off its downtime.
+        if !is_up && cluster.pending_restart().is_some() {
+            return false;
+        }
+        let known = cluster.is_clock_settled(self.me);
         let was_known = self.clock_known.swap(known, Ordering::AcqRel);
         known && !was_known
     }
@@ -117,6 +133,20 @@ impl LocalNode {
     pub fn leader_clock_ms(&self) -> Option<u64> {
         let is_known = self.is_alive() && self.is_clock_known();
         is_known.then(|| self.clock.now_ms())
+    }
+
+    /// The time by which to judge a credential without a [`Fence`](session::Fence). While the cluster's clock may lack
+    /// some downtime, this adds the node's own estimate of it, or is `u64::MAX` if there is none. The state must not be locked.
+    pub fn credential_clock_ms(&self) -> u64 {
+        let now_ms = self.clock.now_ms();
+        if self.is_alive() && self.is_clock_known() {
+            return now_ms;
+        }
+        let Some(steady_ms) = self.steady_time.now_ms() else { return u64::MAX };
+        let state = self.state();
+        let missed_ms =
+            state.cluster().wall_ms(self.me).map_or(0, |then_ms| steady_ms.saturating_sub(then_ms));
+        now_ms.max(state.cluster().clock_ms().saturating_add(missed_ms))
     }
 
     /// The time of the ticks that an idle node has withheld from `state`.
@@ -180,8 +210,11 @@ impl LocalNode {
         if !self.is_alive() {
             return;
         }
-        let wall_ms = (self.steady_ms)();
-        let report = if self.has_serving_level() && self.is_clock_known() {
+        let is_clock_known = self.is_clock_known();
+        let steady_ms =
+            if is_clock_known { Some(self.steady_time.settle()) } else { self.steady_time.now_ms() };
+        let Some(wall_ms) = steady_ms else { return };
+        let report = if self.has_serving_level() && is_clock_known {
             let restart = self.state().cluster().pending_restart();
             Command::ClockReport(ClockReport { clock_ms: self.clock.now_ms(), wall_ms, restart })
         } else {

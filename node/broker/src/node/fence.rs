@@ -45,8 +45,13 @@ impl LocalNode {
         self.has_held_back.swap(false, Ordering::AcqRel)
     }
 
-    /// Makes one attempt at [`Self::confirm_current`]. It fails at once without a lease or a leader.
+    /// Makes one attempt at [`Self::confirm_current`]. It fails at once without a lease or a leader, and while the clock
+    /// lacks the cluster's downtime.
     pub async fn try_confirm_current(&self) -> bool {
+        // Below the serving level, no tick would end the wait for the downtime.
+        if self.has_serving_level() && !self.is_clock_known() {
+            return false;
+        }
         // Below the serving level, the leader may be too old to tell its commit index.
         self.has_lease() && (self.lease.catch_up().await || !self.has_serving_level()) && self.has_lease()
     }

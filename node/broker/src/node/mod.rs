@@ -29,7 +29,7 @@ use util::env;
 use util::sharded::{ReadGuard, ShardedRwLock, WriteGuard};
 
 use self::clients::Clients;
-use self::clock::ClusterClock;
+use self::clock::{ClusterClock, SteadyTime};
 use crate::index::IndexLock;
 use crate::log::{ChangeFailed, Log};
 use crate::observe::drops::Drops;
@@ -49,8 +49,7 @@ pub struct NodeServices {
     pub memory: Arc<MemoryAccount>,
     /// Whether the disk is so full that only necessary writes should happen.
     pub disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
-    /// A wall clock that does not change when the machine's clock is set, milliseconds.
-    pub steady_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    pub steady_time: Arc<dyn SteadyTime>,
     /// For work that must not block its caller.
     pub runtime: Handle,
     /// Called when the current epoch was declared down.
@@ -94,7 +93,7 @@ pub struct LocalNode {
     /// A planned stop has begun: no client is accepted, and no further epoch follows.
     stopping: AtomicBool,
     disk_is_short: Box<dyn Fn() -> bool + Send + Sync>,
-    steady_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+    steady_time: Arc<dyn SteadyTime>,
     start_epoch: StartEpoch,
 }
 
@@ -137,7 +136,7 @@ impl LocalNode {
             last_seed: reseed::LastSeed::default(),
             stopping: AtomicBool::new(false),
             disk_is_short: services.disk_is_short,
-            steady_ms: services.steady_ms,
+            steady_time: services.steady_time,
             start_epoch: services.start_epoch,
         })
     }

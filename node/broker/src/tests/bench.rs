@@ -24,7 +24,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::leader::LeaderDuties;
-use crate::{Applier, BrokerConfig, FromPeers, Front, LeaseLossRules, NodeServices};
+use crate::{Applier, BrokerConfig, FromPeers, Front, LeaseLossRules, NodeServices, SteadyTime};
 
 /// The term of all entries, unless a test says otherwise.
 pub const TERM: u64 = 1;
@@ -100,6 +100,23 @@ impl Dial for Nowhere {
     }
 }
 
+/// Reads 0, which [`Bench::commit_in`] replaces with [`Bench::wall_ms`].
+#[derive(Default)]
+pub struct FakeSteadyTime {
+    pub is_in_doubt: AtomicBool,
+}
+
+impl SteadyTime for FakeSteadyTime {
+    fn now_ms(&self) -> Option<u64> {
+        (!self.is_in_doubt.load(Ordering::Relaxed)).then_some(0)
+    }
+
+    fn settle(&self) -> u64 {
+        self.is_in_doubt.store(false, Ordering::Relaxed);
+        0
+    }
+}
+
 pub struct Node {
     pub id: NodeId,
     pub broker: Arc<Broker>,
@@ -107,6 +124,7 @@ pub struct Node {
     pub forwarder: Arc<Forwarder>,
     /// How often a new epoch was requested.
     pub epochs_requested: Arc<AtomicUsize>,
+    pub time: Arc<FakeSteadyTime>,
     hand: Arc<Hand>,
     context: Arc<Context>,
     applied: LogIndex,
@@ -199,6 +217,7 @@ impl Bench {
         let (lease, hand) = (Lease::in_hand(), Arc::new(Hand::default()));
         let epochs_requested = Arc::new(AtomicUsize::new(0));
         let count = epochs_requested.clone();
+        let time = Arc::<FakeSteadyTime>::default();
         let services = NodeServices {
             me: id,
             proposer: hand.clone(),
@@ -208,8 +227,7 @@ impl Bench {
             messages: Arc::default(),
             memory: Arc::default(),
             disk_is_short: Box::new(|| false),
-            // `commit_in` sets it.
-            steady_ms: Box::new(|| 0),
+            steady_time: time.clone(),
             runtime: tokio::runtime::Handle::current(),
             start_epoch: Box::new(move || {
                 count.fetch_add(1, Ordering::Relaxed);
@@ -230,8 +248,18 @@ impl Bench {
         broker.finish_recovery();
         let front = Front::new(broker.clone(), Access::new(false));
         let context = Context::new(Limits::default(), Arc::new(front));
-        let node =
-            Node { id, broker, lease, forwarder, epochs_requested, hand, context, applied: 0, paused: false };
+        let node = Node {
+            id,
+            broker,
+            lease,
+            forwarder,
+            epochs_requested,
+            time,
+            hand,
+            context,
+            applied: 0,
+            paused: false,
+        };
         self.nodes.push(node);
     }
 

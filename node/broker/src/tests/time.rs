@@ -2,6 +2,8 @@
 //! it jumps at most to the median of a quorum's wall clocks (all cases are tested in `state`, test `wall`).
 //! A claim checks deadlines itself, so a late sweep never ends a resumed session.
 
+use std::sync::atomic::Ordering;
+
 use super::*;
 
 const DAY_MS: u64 = 86_400_000;
@@ -50,6 +52,39 @@ async fn no_client_is_accepted_before_it_is_known_how_long_all_nodes_were_down()
         Claim { clean_start: false, expiry_s: KEPT, ..Claim::new("leaving".into(), Claimant::client(1)) };
     let outcome = bench.outcome(A, Command::Claim(claim)).await;
     assert!(matches!(outcome, state::Outcome::Claimed { session_present: false, .. }));
+}
+
+/// Fails if the leader's ticks end the wait although the nodes with a trusted date are no quorum.
+#[tokio::test(start_paused = true)]
+async fn the_clock_is_held_until_a_quorum_of_nodes_trusts_its_date() {
+    async fn outlast_the_restart_timeout(bench: &mut Bench) {
+        for _ in 0..state::limits::RESTART_TIMEOUT_MS / 1_000 {
+            bench.propose(A, bench.leader_duties(A).tick(1_000));
+            bench.settle().await;
+        }
+    }
+    let mut bench = Bench::without_network(3).await;
+    for node in [A, B, C] {
+        bench.restart(node);
+        bench.node(node).time.is_in_doubt.store(node != A, Ordering::Relaxed);
+    }
+    bench.wall_ms += 61 * DAY_MS;
+    for node in [A, B, C] {
+        bench.begin_epoch(node);
+    }
+    bench.settle().await;
+    outlast_the_restart_timeout(&mut bench).await;
+    assert_eq!(bench.broker(A).state().cluster().clock_ms(), 0);
+    assert_eq!(bench.dial(A, &connect("early")).take(), ["CONNACK 88"]);
+    assert_eq!(bench.broker(B).node.credential_clock_ms(), u64::MAX);
+
+    bench.node(B).time.is_in_doubt.store(false, Ordering::Relaxed);
+    bench.broker(B).node.report_wall_clock();
+    bench.settle().await;
+    outlast_the_restart_timeout(&mut bench).await;
+    assert!(bench.broker(C).state().cluster().clock_ms() >= 61 * DAY_MS);
+    assert!(!bench.node(C).time.is_in_doubt.load(Ordering::Relaxed), "the cluster has told it the time");
+    bench.connected(C, &connect("late")).await;
 }
 
 /// One node restarts while the others stay up. They report that as soon as they see it return, whatever the

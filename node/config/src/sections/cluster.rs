@@ -77,6 +77,12 @@ section! {
         /// How long CONNECT, SUBSCRIBE, UNSUBSCRIBE and QoS 1 and 2 PUBLISH packets wait for the node to
         /// regain its lease, in milliseconds. This rides out brief partitions.
         lease_patience_ms: u64 = Minority::DEFAULT_PATIENCE_MS, range(0..=60_000);
+        /// Longest shutdown of all nodes that is accepted on the evidence of the date, in days. A longer one is
+        /// taken for a wrong clock, and is not counted.
+        max_downtime_days: u64 = 300, range(1..=1_000_000);
+        /// How long after the machine's boot to wait for time synchronization, in seconds, if all nodes were down and
+        /// the date has gone back, or advanced by more than 30 days.
+        time_sync_wait_s: u64 = 120, range(0..=1_000_000_000);
     }
 }
 

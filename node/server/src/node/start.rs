@@ -91,6 +91,7 @@ impl Node {
             ),
             permissions: permissions(&config),
             delayed_limits: memory_budget(&config.limits).delayed,
+            downtime: cluster_config.into(),
             runtime: self.runtime.clone(),
         })
         .await?;

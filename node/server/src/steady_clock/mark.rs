@@ -2,13 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::doubt::{DAY_MS, Doubt, DowntimePolicy};
+
 /// 2026-01-01. This program is newer, so an earlier date is wrong.
 const OLDEST_DATE_MS: u64 = 1_767_225_600_000;
 /// The wall clock was set if it advanced by this much more or less than the time that passed.
 const SET_MS: u64 = 1_000;
-/// If the machine seems to have been off for longer, the date is wrong. This is the longest session expiry by default,
-/// so that a wrong date within it does not end all sessions at once.
-const STOP_MAX_MS: u64 = 30 * 86_400_000;
+/// Downtime up to this long is counted at once. More would end every session by default, so time synchronization first gets
+/// its chance to correct the date.
+const ROUTINE_DOWNTIME_MS: u64 = 30 * DAY_MS;
 
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
@@ -45,7 +47,7 @@ pub enum Elapsed {
     Undated,
     /// The machine seems to have been off for so long that the date must be wrong: no time is counted.
     TooLong {
-        ms: u64,
+        days: u64,
     },
 }
 
@@ -62,12 +64,44 @@ impl Mark {
         Self { steady_ms: 0, ..Self::first(now) }
     }
 
+    /// Why the date is not yet a measure of how long the machine was off since this mark.
+    pub fn doubt(&self, now: Clocks, policy: DowntimePolicy) -> Option<Doubt> {
+        // If the date was wrong before the shutdown, waiting for the right one would not help.
+        if self.is_of_boot(now) || !self.is_dated || now.boot_ms >= policy.time_sync_wait_ms {
+            return None;
+        }
+        match now.wall_ms.checked_sub(self.clocks.wall_ms) {
+            None => Some(Doubt::Behind),
+            Some(ms) if ms > policy.max_downtime_ms => Some(Doubt::TooLong { days: ms.div_ceil(DAY_MS) }),
+            Some(ms) if ms > ROUTINE_DOWNTIME_MS => Some(Doubt::Long { days: ms / DAY_MS }),
+            Some(_) => None,
+        }
+    }
+
+    /// As [`Self::at`], but counts no downtime beyond what the policy accepts.
+    pub fn within(&self, now: Clocks, policy: DowntimePolicy) -> (Self, Elapsed) {
+        let (next, elapsed) = self.at(now);
+        let counted_ms = next.steady_ms - self.steady_ms;
+        if self.is_of_boot(now) || counted_ms <= policy.max_downtime_ms {
+            return (next, elapsed);
+        }
+        (self.without_downtime(now), Elapsed::TooLong { days: counted_ms.div_ceil(DAY_MS) })
+    }
+
+    /// The mark that follows this one if no downtime is counted.
+    pub fn without_downtime(&self, now: Clocks) -> Self {
+        Self { steady_ms: self.steady_ms, ..self.at(now).0 }
+    }
+
+    fn is_of_boot(&self, now: Clocks) -> bool {
+        now.boot.is_some() && now.boot == self.clocks.boot && now.boot_ms >= self.clocks.boot_ms
+    }
+
     /// The mark that follows this one, also after a restart of the node or the machine.
     pub fn at(&self, now: Clocks) -> (Self, Elapsed) {
         let then = self.clocks;
         let date_advanced_ms = now.wall_ms as i64 - then.wall_ms as i64;
-        let is_same_boot = now.boot.is_some() && now.boot == then.boot && now.boot_ms >= then.boot_ms;
-        let (counted_ms, is_dated, elapsed) = if is_same_boot {
+        let (counted_ms, is_dated, elapsed) = if self.is_of_boot(now) {
             let counted_ms = now.boot_ms - then.boot_ms;
             let by_ms = date_advanced_ms - counted_ms as i64;
             if by_ms.unsigned_abs() < SET_MS {
@@ -80,8 +114,6 @@ impl Mark {
             (0, false, Elapsed::Undated)
         } else if !self.is_dated {
             (0, true, Elapsed::Undated)
-        } else if date_advanced_ms as u64 > STOP_MAX_MS {
-            (0, true, Elapsed::TooLong { ms: date_advanced_ms as u64 })
         } else {
             (date_advanced_ms as u64, true, Elapsed::Counted)
         };

@@ -3,8 +3,10 @@
 //! The machine's wall clock can be set at any time: by NTP after a start with a wrong date, by a person, by an empty
 //! battery. So a node counts the passing time itself, and stores the count. While the machine runs, the count follows
 //! the time since boot, also over restarts of the node. After a restart of the machine it follows the date, if that is
-//! plausible.
+//! plausible. While there is a [`Doubt`], the clock has no reading and keeps its old mark, so that a corrected date still
+//! gives the true downtime.
 
+mod doubt;
 mod mark;
 #[cfg(test)]
 mod tests;
@@ -12,12 +14,14 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker::SteadyTime;
 use cluster::store::Identity;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use util::env;
 
+pub use self::doubt::{Doubt, DowntimePolicy};
 use self::mark::{Clocks, Elapsed, Mark};
 
 /// How often to check whether the machine's wall clock was set.
@@ -28,46 +32,75 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 pub struct SteadyClock {
     identity: Arc<Identity>,
     boot: Option<u128>,
+    policy: DowntimePolicy,
     last: Mutex<Last>,
 }
 
 struct Last {
     mark: Mark,
-    /// The wall clock was set, and the mark is not on disk yet.
+    doubt: Option<Doubt>,
+    /// The wall clock was set or a doubt has ended, and the mark is not on disk yet.
     is_news: bool,
+}
+
+impl SteadyTime for SteadyClock {
+    fn now_ms(&self) -> Option<u64> {
+        let mut last = self.last.lock();
+        let now = clocks(self.boot);
+        let doubt = last.mark.doubt(now, self.policy);
+        let previous_doubt = std::mem::replace(&mut last.doubt, doubt);
+        if let Some(doubt) = doubt {
+            drop(last);
+            if previous_doubt != Some(doubt) {
+                warn!(
+                    "{doubt}, so no clients are served unless other nodes know the time: {}",
+                    doubt.remedy()
+                );
+            }
+            return None;
+        }
+        let (mark, elapsed) = last.mark.within(now, self.policy);
+        last.mark = mark;
+        last.is_news |= elapsed != Elapsed::Counted || previous_doubt.is_some();
+        drop(last);
+        report(elapsed);
+        Some(mark.steady_ms)
+    }
+
+    fn settle(&self) -> u64 {
+        if let Some(steady_ms) = self.now_ms() {
+            return steady_ms;
+        }
+        let mut last = self.last.lock();
+        let mark = last.mark.without_downtime(clocks(self.boot));
+        *last = Last { mark, doubt: None, is_news: true };
+        drop(last);
+        info!("the cluster has determined the time without this node's date");
+        mark.steady_ms
+    }
 }
 
 impl SteadyClock {
     /// Continues from the mark on disk.
-    pub async fn resume(identity: Arc<Identity>) -> Arc<Self> {
+    pub async fn resume(identity: Arc<Identity>, policy: DowntimePolicy) -> Arc<Self> {
         let boot = env::blocking(env::boot_id).await;
-        let now = clocks(boot);
         let mark = match identity.clock().map(|bytes| Mark::from_bytes(&bytes)) {
-            Some(Some(last)) => {
-                let (mark, elapsed) = last.at(now);
-                report(elapsed);
-                mark
-            }
+            Some(Some(mark)) => mark,
             Some(None) => {
                 warn!("the stored clock is unreadable: downtime before this start is not counted");
-                Mark::lost(now)
+                Mark::lost(clocks(boot))
             }
-            None => Mark::first(now),
+            None => Mark::first(clocks(boot)),
         };
-        let clock = Arc::new(Self { identity, boot, last: Mutex::new(Last { mark, is_news: false }) });
+        let last = Mutex::new(Last { mark, doubt: None, is_news: false });
+        let clock = Arc::new(Self { identity, boot, policy, last });
         clock.store().await;
         clock
     }
 
-    /// Milliseconds on a wall clock that was never set since this node's first start.
-    pub fn now_ms(&self) -> u64 {
-        let mut last = self.last.lock();
-        let (mark, elapsed) = last.mark.at(clocks(self.boot));
-        last.mark = mark;
-        last.is_news |= elapsed != Elapsed::Counted;
-        drop(last);
-        report(elapsed);
-        mark.steady_ms
+    /// Why the clock had no reading when it was last read.
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.last.lock().doubt
     }
 
     /// Stores the mark. If that fails, the next call makes up for it.
@@ -106,7 +139,7 @@ impl SteadyClock {
 /// The steady clock of a node that is stopped. Nothing is written.
 pub struct StoppedClock {
     written: Mark,
-    now: Mark,
+    now: Clocks,
 }
 
 impl StoppedClock {
@@ -114,13 +147,18 @@ impl StoppedClock {
     pub fn of(identity: &Identity) -> Self {
         let now = clocks(env::boot_id());
         let written = identity.clock().and_then(|bytes| Mark::from_bytes(&bytes));
-        let written = written.unwrap_or_else(|| Mark::first(now));
-        Self { written, now: written.at(now).0 }
+        Self { written: written.unwrap_or_else(|| Mark::first(now)), now }
     }
 
     /// How long ago the clock showed `steady_ms`, as far as that is known.
-    pub fn since_ms(&self, steady_ms: u64) -> u64 {
-        self.now.steady_ms.saturating_sub(steady_ms)
+    ///
+    /// # Errors
+    /// The machine was off, and its date cannot be trusted.
+    pub fn since_ms(&self, steady_ms: u64, policy: DowntimePolicy) -> Result<u64, Doubt> {
+        match self.written.doubt(self.now, policy) {
+            Some(doubt) => Err(doubt),
+            None => Ok(self.written.within(self.now, policy).0.steady_ms.saturating_sub(steady_ms)),
+        }
     }
 
     /// The date at which the clock showed `steady_ms`.
@@ -137,12 +175,16 @@ fn report(elapsed: Elapsed) {
     match elapsed {
         Elapsed::Counted => {}
         Elapsed::Set { by_ms } => info!(by_ms, "the wall clock jumped; expiry times are not affected"),
+        Elapsed::TooLong { days } => warn!(
+            days,
+            "the date implies a downtime beyond cluster.max_downtime_days, which is not counted; if the date is right, \
+             messages, sessions and API keys will expire late"
+        ),
         Elapsed::Undated => {
-            warn!("the wall clock was wrong before shutdown, or is wrong now: downtime is not counted");
-        }
-        Elapsed::TooLong { ms } => {
-            let days = ms / 86_400_000;
-            warn!(days, "the wall clock shows an implausibly long downtime, which is not counted");
+            warn!(
+                "the date was wrong before shutdown, or is wrong now: this node counts no downtime, so messages, sessions \
+                 and API keys may expire late; check its time synchronization"
+            );
         }
     }
 }

@@ -45,7 +45,8 @@ fn walk(mut off_ms: i64, events: &[Event]) -> Vec<(i64, Elapsed)> {
             }
         }
         let written = Mark::from_bytes(&mark.to_bytes()).expect("what was written");
-        let (next, elapsed) = written.at(clocks(true_ms, booted_ms, off_ms, boot));
+        let (next, elapsed) =
+            written.within(clocks(true_ms, booted_ms, off_ms, boot), DowntimePolicy::default());
         counted.push((next.steady_ms as i64 - mark.steady_ms as i64, elapsed));
         mark = next;
     }
@@ -142,26 +143,18 @@ fn time_is_counted_despite_wrong_dates() {
             &[(0, Undated), (0, Undated), (HOUR_MS, Counted)],
         ),
         (
-            "the date jumps forwards while the machine is off, too far for a stop",
-            0,
-            &[Boots { ms: HOUR_MS, off_ms: 400 * DAY_MS }, Goes { ms: MINUTE_MS, off_ms: 0 }],
-            &[
-                (0, TooLong { ms: (400 * DAY_MS + HOUR_MS) as u64 }),
-                (MINUTE_MS, Set { by_ms: -400 * DAY_MS }),
-            ],
-        ),
-        (
             "a wrong date that looks like a stop of three days",
             0,
             &[Boots { ms: HOUR_MS, off_ms: 3 * DAY_MS - HOUR_MS }],
             &[(3 * DAY_MS, Counted)],
         ),
         (
-            "the longest stop that is believed",
+            "a date that is years ahead",
             0,
-            &[Boots { ms: 30 * DAY_MS, off_ms: 0 }],
-            &[(30 * DAY_MS, Counted)],
+            &[Boots { ms: 0, off_ms: 3_000 * DAY_MS }, Goes { ms: 400 * DAY_MS, off_ms: 3_000 * DAY_MS }],
+            &[(0, TooLong { days: 3_000 }), (400 * DAY_MS, Counted)],
         ),
+        ("a season", 0, &[Boots { ms: 200 * DAY_MS, off_ms: 0 }], &[(200 * DAY_MS, Counted)]),
     ];
     for (name, off_ms, events, expected) in cases {
         assert_eq!(walk(*off_ms, events), *expected, "{name}");
@@ -202,21 +195,72 @@ fn a_mark_is_read_as_it_was_first_written() {
     }
 }
 
+#[test]
+fn a_date_is_doubted_until_it_could_have_been_synchronized() {
+    let wait_ms = DowntimePolicy::default().time_sync_wait_ms;
+    let clocks =
+        |later_ms: i64, boot_ms, boot| Clocks { wall_ms: (TODAY_MS + later_ms) as u64, boot_ms, boot };
+    let mark = Mark::first(clocks(0, 0, Some(1)));
+    let too_long = |days| Some(Doubt::TooLong { days });
+    for (later_ms, at_boot) in [
+        (LONG_AGO_MS, Some(Doubt::Behind)),
+        (-1, Some(Doubt::Behind)),
+        (0, None),
+        (30 * DAY_MS, None),
+        (61 * DAY_MS, Some(Doubt::Long { days: 61 })),
+        (300 * DAY_MS, Some(Doubt::Long { days: 300 })),
+        (300 * DAY_MS + 1, too_long(301)),
+        (365 * DAY_MS, too_long(365)),
+    ] {
+        let doubt = |mark: Mark, boot_ms, boot| {
+            mark.doubt(clocks(later_ms, boot_ms, boot), DowntimePolicy::default())
+        };
+        assert_eq!(doubt(mark, wait_ms - 1, Some(2)), at_boot, "{later_ms}");
+        assert_eq!(doubt(mark, wait_ms, Some(2)), None, "{later_ms}");
+        assert_eq!(doubt(mark, 0, Some(1)), None, "the machine has kept running");
+        let undated = Mark::first(clocks(LONG_AGO_MS, 0, Some(1)));
+        assert_eq!(doubt(undated, 0, Some(2)), None, "a board that never has a date does not wait for one");
+    }
+}
+
+#[tokio::test]
+async fn a_doubt_survives_restarts_until_the_operator_or_the_cluster_resolves_it() {
+    const DOWNTIME_MS: u64 = 61 * DAY_MS as u64;
+    let strict = DowntimePolicy { max_downtime_ms: DOWNTIME_MS / 2, time_sync_wait_ms: u64::MAX };
+    let confirmed = DowntimePolicy { max_downtime_ms: 2 * DOWNTIME_MS, time_sync_wait_ms: 0 };
+    let before = Mark::first(Clocks { wall_ms: env::wall_ms() - DOWNTIME_MS, boot_ms: 0, boot: Some(0) });
+    for is_settled_by_peers in [false, true] {
+        let identity = Arc::new(Identity::in_memory(&MemoryDisk::default()));
+        identity.set_clock(before.to_bytes()).expect("memory takes it");
+        let clock = SteadyClock::resume(identity.clone(), strict).await;
+        assert_eq!(clock.now_ms(), None);
+        assert!(StoppedClock::of(&identity).since_ms(before.steady_ms, strict).is_err());
+        if is_settled_by_peers {
+            assert_eq!(clock.settle(), before.steady_ms);
+            assert_eq!(clock.doubt(), None);
+        }
+        clock.store().await;
+        let now_ms = SteadyClock::resume(identity, confirmed).await.now_ms().expect("no doubt");
+        assert_eq!(now_ms - before.steady_ms >= DOWNTIME_MS, !is_settled_by_peers);
+    }
+}
+
 /// Fails if a node starts with the date again.
 #[tokio::test]
 async fn a_node_continues_from_its_stored_clock() {
     let disk = MemoryDisk::default();
     let open = || Arc::new(Identity::in_memory(&disk));
-    let first = SteadyClock::resume(open()).await;
-    let began_ms = first.now_ms();
+    let resume = || SteadyClock::resume(open(), DowntimePolicy::default());
+    let first = resume().await;
+    let began_ms = first.settle();
     assert!(began_ms.abs_diff(env::wall_ms()) < 60_000);
     // As if the wall clock had been a year behind when the node first started.
     const YEAR_MS: u64 = 365 * DAY_MS as u64;
     first.last.lock().mark.steady_ms -= YEAR_MS;
     first.store().await;
-    let again = SteadyClock::resume(open()).await.now_ms();
+    let again = resume().await.settle();
     assert!((began_ms - YEAR_MS..began_ms - YEAR_MS + 60_000).contains(&again));
     // An unreadable mark may have been any time, so no time is counted.
     open().set_clock(vec![7]).expect("memory takes it");
-    assert!(SteadyClock::resume(open()).await.now_ms() < 60_000);
+    assert!(resume().await.settle() < 60_000);
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Cluster;
 use super::nodes::EpochId;
-use super::wall_clocks::WallClocks;
+use super::wall_clocks::{WallClocks, WithoutQuorum};
 use crate::NodeId;
 use crate::limits::CLOCK_STEP_MAX_MS;
 
@@ -96,8 +96,13 @@ impl Cluster {
     /// After a stop of all nodes: advances the clock by the downtime once it is known, and returns it.
     #[inline]
     pub(crate) fn settle_clock(&mut self) -> Option<u64> {
-        let by_ms =
-            self.clock.wall_clocks.verdict(self.clock.now_ms, &self.nodes).filter(|by_ms| *by_ms > 0)?;
+        let fallback = if self.counts_downtime_without_quorum() {
+            WithoutQuorum::ReturnedNodes
+        } else {
+            WithoutQuorum::Nobody
+        };
+        let verdict = self.clock.wall_clocks.verdict(self.clock.now_ms, &self.nodes, fallback);
+        let by_ms = verdict.filter(|by_ms| *by_ms > 0)?;
         self.skip_downtime(by_ms);
         Some(by_ms)
     }
@@ -133,6 +138,12 @@ impl Cluster {
     /// Identifies the restart for which it is not yet known how much time the clock has missed.
     pub fn pending_restart(&self) -> Option<u64> {
         self.clock.wall_clocks.restart_began_ms()
+    }
+
+    /// Whether the downtime cannot be determined until a node that is up reports its wall clock. Ticks would end the
+    /// wait without it.
+    pub fn awaits_wall_clock(&self) -> bool {
+        self.clock.wall_clocks.awaits_report(&self.nodes)
     }
 
     /// The node's wall clock at the replicated clock's current time, by its last

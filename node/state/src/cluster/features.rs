@@ -384,6 +384,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// After a stop of all nodes, the wall clocks of those that have returned count even if they are no quorum.
+    pub(crate) fn counts_downtime_without_quorum(&self) -> bool {
+        self.feature_level >= V0_4
+    }
+
     /// A new flow gets an [ID](crate::Flow::id).
     #[inline]
     pub(crate) fn assigns_flow_ids(&self) -> bool {

@@ -7,6 +7,9 @@
 //! lower median of what a quorum of nodes estimates, so one wrong wall clock does not move it. Nor does
 //! setting a clock: nodes report what theirs would show otherwise (`server/steady_clock/`). Removed members
 //! are neither waited for nor counted.
+//!
+//! A node that distrusts its date reports nothing. The leader then holds the clock until the others are a quorum without
+//! it, because downtime cannot be added later: it would also expire whatever was published in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +34,13 @@ struct Restart {
     /// The epochs that began since.
     begun: BTreeSet<EpochId>,
     told: BTreeMap<NodeId, Sample>,
+}
+
+/// Whose estimates count if fewer than a quorum of nodes have returned when the wait ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WithoutQuorum {
+    Nobody,
+    ReturnedNodes,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,17 +116,27 @@ impl WallClocks {
         self.samples.keys().chain(self.restart.iter().flat_map(|restart| restart.told.keys())).copied()
     }
 
+    /// Whether a node that has returned withholds a report without which there is no quorum.
+    pub(crate) fn awaits_report(&self, nodes: &Nodes) -> bool {
+        let Some(restart) = &self.restart else { return false };
+        let is_silent =
+            |(node, epoch_id)| restart.begun.contains(&epoch_id) && !restart.told.contains_key(&node);
+        nodes.live_epochs().any(is_silent)
+            && restart.behind(&self.samples, restart.quorum(&self.samples)).is_none()
+    }
+
     /// How much the clock must advance, milliseconds, once that is known.
-    pub(crate) fn verdict(&mut self, clock_ms: u64, nodes: &Nodes) -> Option<u64> {
+    pub(crate) fn verdict(&mut self, clock_ms: u64, nodes: &Nodes, fallback: WithoutQuorum) -> Option<u64> {
         let restart = self.restart.as_ref()?;
         let all_are_new = nodes.live_epochs().all(|(_, epoch_id)| restart.begun.contains(&epoch_id));
         let all_have_told = nodes.live_epochs().all(|(node, _)| restart.told.contains_key(&node));
-        let behind_ms = if all_are_new { restart.behind(&self.samples) } else { None };
-        let ahead_ms = if clock_ms.saturating_sub(restart.began_ms) >= RESTART_TIMEOUT_MS {
-            behind_ms.unwrap_or(0)
-        } else {
-            behind_ms.filter(|_| all_have_told)?
-        };
+        let is_overdue = clock_ms.saturating_sub(restart.began_ms) >= RESTART_TIMEOUT_MS;
+        // Raft needs only a quorum of the voters, such as one node of two.
+        let needs_quorum = !is_overdue || !all_have_told || fallback == WithoutQuorum::Nobody;
+        let needed = if needs_quorum { restart.quorum(&self.samples) } else { 1 };
+        let behind_ms = if all_are_new { restart.behind(&self.samples, needed) } else { None };
+        let ahead_ms =
+            if is_overdue { behind_ms.unwrap_or(0) } else { behind_ms.filter(|_| all_have_told)? };
         self.settle(ahead_ms);
         Some(ahead_ms)
     }
@@ -144,22 +164,29 @@ impl WallClocks {
 }
 
 impl Restart {
+    fn is_recent(&self, sample: &Sample) -> bool {
+        sample.clock_ms.saturating_add(WALL_CLOCK_AGE_MAX_MS) >= self.began_ms
+    }
+
+    /// A majority of the nodes that were up shortly before the restart.
+    fn quorum(&self, samples: &BTreeMap<NodeId, Sample>) -> usize {
+        samples.values().filter(|sample| self.is_recent(sample)).count() / 2 + 1
+    }
+
     /// How far the clock is behind, by the lower median of the nodes that reported before and since; `None`
-    /// while they are no quorum.
-    fn behind(&self, samples: &BTreeMap<NodeId, Sample>) -> Option<u64> {
-        let was_there = |s: &&Sample| s.clock_ms.saturating_add(WALL_CLOCK_AGE_MAX_MS) >= self.began_ms;
-        let quorum = samples.values().filter(was_there).count() / 2 + 1;
+    /// while they are fewer than `needed`.
+    fn behind(&self, samples: &BTreeMap<NodeId, Sample>, needed: usize) -> Option<u64> {
         let mut behind: Vec<u64> = self
             .told
             .iter()
             .filter_map(|(node, now)| {
-                let then = samples.get(node).filter(was_there)?;
+                let then = samples.get(node).filter(|sample| self.is_recent(sample))?;
                 let elapsed_ms = now.wall_ms.saturating_sub(then.wall_ms);
                 Some(then.clock_ms.saturating_add(elapsed_ms).saturating_sub(now.clock_ms))
             })
             .collect();
         behind.sort_unstable();
-        if behind.len() < quorum {
+        if behind.len() < needed {
             return None;
         }
         behind.get((behind.len() - 1) / 2).copied()

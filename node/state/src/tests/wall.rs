@@ -273,6 +273,36 @@ fn the_wait_for_missing_nodes_is_bounded() {
 }
 
 #[test]
+fn a_silent_node_is_awaited_only_while_the_others_are_no_quorum() {
+    let awaits = |rig: &Rig| rig.state.cluster().awaits_wall_clock();
+    let mut rig = three();
+    rig.up(1);
+    assert!(awaits(&rig));
+    tell(&mut rig, 1, 10_000 + DAY_MS);
+    assert!(!awaits(&rig), "the others have not returned");
+    rig.up(2);
+    rig.up(3);
+    assert!(awaits(&rig));
+    tell(&mut rig, 2, 10_000 + DAY_MS);
+    assert!(!awaits(&rig));
+}
+
+/// One node of two is a Raft quorum, and serves clients without the other.
+#[test]
+fn the_downtime_counts_if_only_a_minority_of_the_nodes_returns() {
+    for (release, counted_ms) in [(release::V0_3, 0), (release::V0_4, DAY_MS)] {
+        let mut rig = Rig::at(release).with_nodes(2);
+        (1..=2).for_each(|node| tell(&mut rig, node, 0));
+        rig.up(1);
+        tell(&mut rig, 1, DAY_MS);
+        rig.down(1, 2);
+        assert!(!rig.state.cluster().is_clock_settled(1), "node 2 may be about to return");
+        rig.tick(RESTART_TIMEOUT_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), RESTART_TIMEOUT_MS + counted_ms);
+    }
+}
+
+#[test]
 fn nodes_that_left_long_before_are_not_waited_for() {
     let mut rig = Rig::new(5);
     for node in 1..=5 {

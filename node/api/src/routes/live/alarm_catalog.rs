@@ -81,6 +81,12 @@ const KINDS: &[Kind] = &[
         "A node's wall clock differs from the cluster's median by more than 2 s.",
         "how-to/troubleshooting.md#clock-skew",
     ),
+    per_node(
+        "downtime_unknown",
+        Critical,
+        "A node serves no clients, because its date is implausible after a shutdown.",
+        "how-to/troubleshooting.md#downtime-is-unknown",
+    ),
     shared(
         "timestamps_ahead",
         Warning,

@@ -105,6 +105,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
     alarms.extend(clock(node));
+    alarms.extend(downtime(node, member));
     alarms.extend(timestamps(member));
     alarms.extend(certificates::of_node(node));
     alarms.extend(flows(node));
@@ -317,6 +318,15 @@ fn clock(node: &Node) -> Option<Alarm> {
     let text = format!("{}: {}", node.info().name, node.clock_skew().trouble()?);
     let help = "check its time synchronization, for example with `timedatectl` or `chronyc tracking`";
     Some(warning("clock_skew", text, help).at(node.clock_skew().ms() as f64 / 1e3))
+}
+
+fn downtime(node: &Node, member: &Member) -> Option<Alarm> {
+    let doubt = member.clock_doubt()?;
+    Some(critical(
+        "downtime_unknown",
+        format!("{} serves no clients: {doubt}", node.info().name),
+        doubt.remedy(),
+    ))
 }
 
 fn timestamps(member: &Member) -> Option<Alarm> {
