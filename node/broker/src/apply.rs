@@ -2,7 +2,6 @@
 //! is carried out in log order, after the state's lock is released.
 
 mod entry;
-mod steps;
 
 use std::io;
 use std::sync::Arc;

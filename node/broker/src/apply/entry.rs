@@ -11,9 +11,9 @@ use state::{
 use util::env::{self, Instant};
 
 use super::Applier;
-use super::steps::run_steps;
 use crate::Broker;
 use crate::index::Matches;
+use crate::node::steps::run_steps;
 
 /// A slice ends after this many commands or this time. Every publish on every event loop waits for it.
 const SLICE_COMMANDS: usize = 64;

@@ -32,9 +32,7 @@ impl LeaseMonitor<'_> {
             self.dependents.send_deferred_acks();
             self.gate.serve_deferred(true);
             if node.take_held_back() {
-                for conn in node.clients.all() {
-                    session::batch_writes(|| self.dependents.resume(&conn));
-                }
+                node.clients.visit_all(|conn| session::batch_writes(|| self.dependents.resume(conn)));
             }
             return;
         }
@@ -44,9 +42,9 @@ impl LeaseMonitor<'_> {
         }
         self.gate.serve_deferred(false);
         if rules.minority == Minority::Close {
-            for conn in node.clients.all() {
+            node.clients.visit_all(|conn| {
                 conn.close(Cause::Server, Reason::new(ReasonCode::ServerShuttingDown, NO_QUORUM));
-            }
+            });
         }
         if !outage.is_short(rules.under_way_ms) {
             self.abandon_in_flight();
@@ -60,8 +58,12 @@ impl LeaseMonitor<'_> {
             return;
         }
         self.dependents.send_deferred_acks();
-        for conn in self.gate.node.clients.all() {
-            session::batch_writes(|| self.dependents.abandon_publishes(&conn));
-        }
+        let node = &self.gate.node;
+        node.clients.visit_all(|conn| {
+            // The lease may return during a long walk.
+            if !node.may_acknowledge() {
+                session::batch_writes(|| self.dependents.abandon_publishes(conn));
+            }
+        });
     }
 }

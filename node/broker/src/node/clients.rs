@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use accounting::{Owner, Requester};
@@ -9,10 +10,12 @@ use auth::{Network, canonical};
 use session::Conn;
 use smallvec::SmallVec;
 use state::Incarnation;
+use util::env;
 use util::linear::{Bucket, Table};
 use util::sharded::ShardedRwLock;
 
 use super::client_index::{Attributes, ClientIndex, ClientKey};
+use super::steps::run_steps;
 
 /// Buckets that a scan copies per lock acquisition: up to about 1,000 connections.
 const SCAN_BUCKETS: usize = 32;
@@ -51,10 +54,11 @@ fn spread(key: ClientKey) -> u64 {
 }
 
 fn oldest_first(connections: impl IntoIterator<Item = Arc<Conn>>) -> Vec<Arc<Conn>> {
-    let mut all: Vec<_> = connections.into_iter().collect();
-    all.sort_unstable_by_key(|conn| conn.id());
-    all.dedup_by_key(|conn| conn.id());
-    all
+    // Reading the ID from the connection would cost a cache miss per comparison.
+    let mut all: Vec<_> = connections.into_iter().map(|conn| (conn.id(), conn)).collect();
+    all.sort_unstable_by_key(|(id, _)| *id);
+    all.dedup_by_key(|(id, _)| *id);
+    all.into_iter().map(|(_, conn)| conn).collect()
 }
 
 impl Clients {
@@ -158,6 +162,17 @@ impl Clients {
     pub fn all(&self) -> Vec<Arc<Conn>> {
         let all: Vec<_> = self.registry.read().connections.iter().cloned().collect();
         oldest_first(all)
+    }
+
+    /// Visits every connection, the oldest first. If that takes long, the runtime's other tasks move to another thread.
+    pub(crate) fn visit_all(&self, mut visit: impl FnMut(&Arc<Conn>)) {
+        let began = env::now();
+        let mut all = self.all().into_iter();
+        run_steps(began, || {
+            let Some(conn) = all.next() else { return ControlFlow::Break(()) };
+            visit(&conn);
+            ControlFlow::Continue(())
+        });
     }
 
     /// As [`Self::all`], but never blocks connects for long. It may miss a few connections if the table shrinks meanwhile.

@@ -9,6 +9,7 @@ mod feature_level;
 mod fence;
 mod reseed;
 pub mod signal;
+pub(crate) mod steps;
 pub mod tasks;
 pub mod views;
 

@@ -193,3 +193,46 @@ async fn stored_messages_wait_for_a_lease() {
     session::batch_writes(|| bench.broker(B).queues.deliver_all_queued());
     assert_eq!(kept.take(), ["PUBLISH t x q1 id 1"]);
 }
+
+/// With several hundred thousand clients, a walk takes long enough to cost the lease again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn resuming_many_clients_does_not_block_the_consensus_runtime() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use crate::lease::monitor::{LeaseDependents, LeaseMonitor};
+
+    struct SlowClients {
+        heartbeat: tokio::task::JoinHandle<()>,
+        resumed_after_heartbeat: AtomicUsize,
+    }
+
+    impl LeaseDependents for SlowClients {
+        fn send_deferred_acks(&self) {}
+        fn refuse_pending_connects(&self) {}
+        fn abandon_publishes(&self, _: &Arc<session::Conn>) {}
+        fn resume(&self, _: &Arc<session::Conn>) {
+            let began = std::time::Instant::now();
+            while !self.heartbeat.is_finished() && began.elapsed().as_millis() < 100 {
+                std::thread::yield_now();
+            }
+            self.resumed_after_heartbeat.fetch_add(self.heartbeat.is_finished().into(), Ordering::Relaxed);
+        }
+    }
+
+    let mut bench = Bench::without_network(1).await;
+    let mut clients = Vec::new();
+    for n in 0..50 {
+        clients.push(bench.client(A, &format!("client-{n}"), KEPT).await);
+    }
+    bench.node(A).lease.lapse();
+    assert!(bench.broker(A).node.fence().is_none());
+    bench.node(A).lease.grant();
+    let broker = bench.broker(A).clone();
+    let check = tokio::spawn(async move {
+        let heartbeat = tokio::spawn(tokio::task::yield_now());
+        let slow = SlowClients { heartbeat, resumed_after_heartbeat: AtomicUsize::new(0) };
+        LeaseMonitor { gate: &broker.gate, dependents: &slow }.check();
+        slow.resumed_after_heartbeat.into_inner()
+    });
+    assert_ne!(check.await.expect("no panic"), 0);
+}

@@ -1,4 +1,4 @@
-//! Keeps a log entry of unforeseen cost from blocking heartbeats, votes and leases, which share its runtime.
+//! Keeps long work, such as a costly log entry, from blocking heartbeats, votes and leases, which share its runtime.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -11,7 +11,7 @@ const HAND_OFF_AFTER: Duration = Duration::from_millis(40);
 
 /// Repeats `step` on this thread until it breaks. Once the work that `began` then has taken too long, another thread takes
 /// over the runtime's other tasks. A simulation has none.
-pub(super) fn run_steps<T>(began: Instant, mut step: impl FnMut() -> ControlFlow<T>) -> T {
+pub(crate) fn run_steps<T>(began: Instant, mut step: impl FnMut() -> ControlFlow<T>) -> T {
     let mut run_until = |is_over: &dyn Fn() -> bool| loop {
         let result = step().break_value();
         if result.is_some() || is_over() {
