@@ -22,6 +22,7 @@ use super::args::{BackupArgs, BackupCommand, Format};
 use super::client::{Api, Download};
 use super::exit::{Exit, Failure};
 use super::out;
+use super::progress::Progress;
 
 const PATH: &str = "/api/v1/backup";
 const BUFFER_BYTES: usize = 256 << 10;
@@ -64,6 +65,7 @@ pub async fn run(args: BackupArgs, format: Format) -> Result<(), Failure> {
 }
 
 async fn copy(api: &Api, backup: &mut Download, to: &mut dyn Write) -> Result<u64, Failure> {
+    let mut progress = Progress::start();
     let mut bytes = 0;
     loop {
         let piece = match backup.next().await {
@@ -78,6 +80,7 @@ async fn copy(api: &Api, backup: &mut Download, to: &mut dyn Write) -> Result<u6
         };
         to.write_all(&piece)?;
         bytes += piece.len() as u64;
+        progress.update(&format!("received {} MiB", bytes >> 20));
     }
     to.flush()?;
     Ok(bytes)

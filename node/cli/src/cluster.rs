@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
-use api::nodes::NodeInfo;
+use api::nodes::{NodeInfo, SELF};
 use api::unreadable::DiscardRequest;
 use api::{
     CaStatus, ClusterStatus, ForgetRequest, JoinRequest, JoinToken, Member, MemberState, NewLeader, Role,
@@ -17,7 +17,7 @@ use super::args::{ClusterCommand, Format, NodeArgs};
 use super::client::Api;
 use super::endpoint::Endpoint;
 use super::exit::{Exit, Failure};
-use super::{backup, listeners, node, out, rebalance, recover, unreadable};
+use super::{backup, listeners, node, out, progress, rebalance, recover, unreadable};
 
 /// The environment variable for the token of `join`. It is never an argument, since everyone on the machine
 /// can read those.
@@ -25,8 +25,6 @@ pub(super) const TOKEN_VARIABLE: &str = "ROOKERY_TOKEN";
 /// Tokens are shorter; a longer file is the wrong one.
 const MAX_TOKEN_BYTES: u64 = 4_096;
 const POLL: Duration = Duration::from_millis(100);
-/// Timeout of uploading and restoring a backup.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Timeout of replacing the cluster's CA.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(110);
 
@@ -55,8 +53,8 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
         }
         ClusterCommand::Join { api, seeds, token_file } => {
             let request = JoinRequest { seeds, token: read_token(token_file.as_deref())? };
-            let api = Api::new(api.api);
-            let mut status: ClusterStatus = api.post("/api/v1/cluster/join", &request).await?;
+            let api = Api::new(api.api).with_timeout(Duration::MAX);
+            let mut status = follow_startup(&api, api.post("/api/v1/cluster/join", &request)).await?;
             out::say("joined the cluster");
             listeners::fill_in_members(&api, format, &mut status.members).await;
             out::show(format, &status, describe)
@@ -90,7 +88,9 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
             let question =
                 format!("Permanently remove {} from its cluster and close all its connections?", status.node);
             out::confirm(&question, yes)?;
-            api.post::<()>("/api/v1/cluster/leave", &json!({})).await?;
+            let api = api.with_timeout(Duration::MAX);
+            let clients_left = async || node::clients_left(&api, SELF).await.map(Some);
+            progress::follow(api.post::<()>("/api/v1/cluster/leave", &json!({})), clients_left).await?;
             out::say(&format!("{} has left the cluster", status.node));
             out::done(format, &out::Removed { removed: status.node })
         }
@@ -133,6 +133,14 @@ pub async fn run(command: ClusterCommand, format: Format) -> Result<(), Failure>
     }
 }
 
+/// Awaits a request that returns once the node serves clients, and shows the node's progress meanwhile.
+async fn follow_startup(
+    api: &Api,
+    request: impl Future<Output = Result<ClusterStatus, Failure>>,
+) -> Result<ClusterStatus, Failure> {
+    progress::follow(request, async || Ok(fetch(api).await?.startup)).await
+}
+
 #[derive(Clone, Copy)]
 pub(super) enum RestoreAs {
     Successor,
@@ -145,7 +153,7 @@ pub(super) async fn init_from_backup(
     file: &Path,
     role: RestoreAs,
 ) -> Result<ClusterStatus, Failure> {
-    let api = Api::new(node).with_timeout(RESTORE_TIMEOUT);
+    let api = Api::new(node.clone());
     // Refuse before a large upload, not after it.
     let status = fetch(&api).await?;
     if let Some(cluster) = status.cluster_id.filter(|_| !status.alone) {
@@ -168,7 +176,8 @@ pub(super) async fn init_from_backup(
             "/api/v1/cluster/restore?drill=true"
         }
     };
-    let status = api.upload(path, backup::to_restore(file).await?).await?;
+    let untimed = Api::new(node).with_timeout(Duration::MAX);
+    let status = follow_startup(&api, untimed.upload(path, backup::to_restore(file).await?)).await?;
     if matches!(role, RestoreAs::Successor)
         && let Ok(archive) = api.get::<serde_json::Value>("/api/v1/archive").await
         && archive["role"] == "drill"
@@ -229,7 +238,12 @@ fn unhealthy_reason(status: &ClusterStatus, nodes: usize) -> Option<String> {
     if status.members.len() < nodes {
         return Some(format!("the cluster has {} of {nodes} members", status.members.len()));
     }
-    let wrong = status.problems();
+    let mut wrong = status.problems();
+    if let Some(startup) = &status.startup
+        && !wrong.is_empty()
+    {
+        wrong.push(format!("{} is starting: {startup}", status.node));
+    }
     (!wrong.is_empty()).then(|| out::escaped(&wrong.join("; ")))
 }
 

@@ -34,6 +34,7 @@ mod mqtt;
 mod node;
 mod out;
 mod password;
+mod progress;
 mod queues;
 mod rebalance;
 mod recover;

@@ -1,6 +1,5 @@
 //! `rookery node …`
 
-use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use api::MemberState;
@@ -14,8 +13,11 @@ use super::cluster::{fetch, heard, json_name, warn_of_two_voters, warn_without_l
 use super::exit::{Exit, Failure};
 use super::listeners::Listeners;
 use super::out;
+use super::progress::{self, Progress};
 
 const POLL: Duration = Duration::from_millis(200);
+/// The default of `--timeout`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Added to the timeout for the node's clients: the rest of a decommission takes time, too.
 const GRACE: Duration = Duration::from_secs(60);
 
@@ -55,7 +57,8 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
             let rate_per_s = info.draining.map_or(0, |drain| drain.rate_per_s);
             out::say(&format!("draining {name}: {} clients at {rate_per_s} per second", info.clients));
             if wait {
-                info = wait_until_drained(&api, info, timeout).await?;
+                let wait = async |timeout| wait_until_drained(&api, info.clone(), timeout).await;
+                info = with_drain_timeout(&api, &info, timeout, wait).await?;
                 out::say(&format!("{name} has no clients left"));
             }
             out::show(format, &info, |info| table(std::slice::from_ref(info)))
@@ -89,7 +92,8 @@ pub async fn run(command: NodeCommand, format: Format) -> Result<(), Failure> {
                 ),
                 yes,
             )?;
-            decommission(&api.api, &info, rate, timeout).await?;
+            let remove = async |timeout| decommission(&api.api, &info, rate, timeout).await;
+            with_drain_timeout(&Api::new(api.api.clone()), &info, timeout, remove).await?;
             out::say(&format!("{name} is no longer a member"));
             out::done(format, &out::Removed { removed: Some(info.name) })
         }
@@ -106,10 +110,33 @@ pub(super) fn path(node: &str, verb: &str) -> String {
     format!("/api/v1/nodes/{node}{verb}")
 }
 
+/// Runs `attempt` with the user's `timeout`. Without one, repeats it for as long as clients leave the node.
+async fn with_drain_timeout<T>(
+    api: &Api,
+    info: &NodeInfo,
+    timeout: Option<Duration>,
+    attempt: impl AsyncFn(Duration) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    if let Some(timeout) = timeout {
+        return attempt(timeout).await;
+    }
+    let clients = async || Ok(api.get::<NodeInfo>(&path(&info.id, "")).await?.clients);
+    progress::repeat_while_shrinking(info.clients, async || attempt(DRAIN_TIMEOUT).await, clients).await
+}
+
+/// The progress of a node that drains.
+pub(super) async fn clients_left(api: &Api, node: &str) -> Result<String, Failure> {
+    Ok(drain_status(&api.get(&path(node, "")).await?))
+}
+
+fn drain_status(info: &NodeInfo) -> String {
+    format!("{}: {} clients left", out::printable(&info.name), info.clients)
+}
+
 /// Waits until the node has no clients, and returns its last state.
 async fn wait_until_drained(api: &Api, mut info: NodeInfo, timeout: Duration) -> Result<NodeInfo, Failure> {
     let deadline = env::now() + timeout;
-    let mut progress = Progress::new(&info);
+    let mut progress = Progress::start();
     while info.clients > 0 {
         if info.draining.is_none() {
             let message = format!(
@@ -129,7 +156,7 @@ async fn wait_until_drained(api: &Api, mut info: NodeInfo, timeout: Duration) ->
         }
         tokio::time::sleep(POLL.min(deadline.saturating_duration_since(env::now()))).await;
         info = api.get(&path(&info.id, "")).await?;
-        progress.tell(info.clients);
+        progress.update(&drain_status(&info));
     }
     Ok(info)
 }
@@ -145,60 +172,20 @@ async fn decommission(
     let request = DecommissionRequest { rate_per_s, timeout_s: timeout.as_secs() };
     let path_of = path(&info.id, "/decommission");
     let asked = api.post(&path_of, &request);
-    let mut progress = Progress::new(info);
+    let mut progress = Progress::start();
     let watched = async {
         let api = Api::new(node.clone());
         loop {
             tokio::time::sleep(POLL).await;
             // This only shows progress; the other request returns the result.
-            if let Ok(now) = api.get::<NodeInfo>(&path(&info.id, "")).await {
-                progress.tell(now.clients);
+            if let Ok(status) = clients_left(&api, &info.id).await {
+                progress.update(&status);
             }
         }
     };
     tokio::select! {
         answer = asked => answer,
         () = watched => unreachable!("it loops forever"),
-    }
-}
-
-/// A line on the terminal that says how many clients are left.
-struct Progress {
-    name: String,
-    at_first: u64,
-    shown: bool,
-    is_terminal: bool,
-}
-
-impl Progress {
-    fn new(info: &NodeInfo) -> Self {
-        Self {
-            name: out::printable(&info.name),
-            at_first: info.clients,
-            shown: false,
-            is_terminal: std::io::stderr().is_terminal(),
-        }
-    }
-
-    fn tell(&mut self, clients: u64) {
-        if self.is_terminal {
-            self.shown = true;
-            // If stderr is closed, nobody reads this.
-            let _ = write!(
-                std::io::stderr(),
-                "\r\x1b[K{}: {clients} of {} clients left",
-                self.name,
-                self.at_first
-            );
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.shown {
-            let _ = writeln!(std::io::stderr());
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::args::{ApiArgs, Format, Limit, NodeArgs, QuotaArgs, TenantsCommand};
 use super::client::Api;
 use super::exit::{Exit, Failure};
 use super::listing::list;
+use super::progress::repeat_while_shrinking;
 use super::sinks::explain_unknown_route;
 use super::{out, units, users};
 
@@ -130,22 +131,16 @@ fn changed(old: Quotas, args: QuotaArgs) -> QuotasRequest {
 async fn remove_with_data(api: &Api, name: &Tenant, yes: bool) -> Result<(), Failure> {
     let (contents, removal) = (format!("{}/contents", path(name)), format!("{}?force=true", path(name)));
     let total = |left: &TenantContents| left.contents.iter().map(|items| items.count).sum::<u64>();
-    let mut left: TenantContents = api.get(&contents).await?;
+    let left: TenantContents = api.get(&contents).await?;
     if total(&left) > 0 {
         out::confirm(&format!("Remove the tenant {name}, deleting its {left}?"), yes)?;
     }
-    loop {
-        let timeout = match api.delete::<()>(&removal).await {
-            Err(failure) if failure.exit == Exit::Timeout => failure,
-            done => return done,
-        };
-        let before = total(&left);
-        left = api.get(&contents).await?;
-        if total(&left) >= before {
-            return Err(timeout);
-        }
+    let count = async || {
+        let left: TenantContents = api.get(&contents).await?;
         out::say(&format!("still deleting {left}"));
-    }
+        Ok(total(&left))
+    };
+    repeat_while_shrinking(total(&left), async || api.delete::<()>(&removal).await, count).await
 }
 
 /// `None`: unlimited.

@@ -62,6 +62,9 @@ fn expect_reason(cluster: &mut Cluster, i: usize, reason: &str) {
     eventually(&format!("the status on n{i} says {reason:?}"), AGREE_TIMEOUT, || {
         cli::cluster(api, &["status"]).stdout.contains(reason).then_some(())
     });
+    eventually(&format!("the startup progress of n{i} says {reason:?}"), AGREE_TIMEOUT, || {
+        http::document(api, "/api/v1/cluster")["startup"].as_str()?.contains(reason).then_some(())
+    });
     eventually(&format!("the log of n{i} says {reason:?}"), AGREE_TIMEOUT, || {
         cluster.node(i).log().contains(reason).then_some(())
     });
@@ -110,7 +113,9 @@ fn a_dead_member_of_an_older_release_blocks_serving_until_it_is_forgotten() {
         cluster.node(i).wait_ready();
         Client::connect(cluster.mqtt(i), &Options::v5("device")).expect("connects");
     }
-    assert_eq!(http::document(api, "/api/v1/cluster")["feature_level"], FEATURE_LEVEL);
+    let status = http::document(api, "/api/v1/cluster");
+    assert_eq!(status["feature_level"], FEATURE_LEVEL);
+    assert_eq!(status.get("startup"), None);
     let added = add_user(api);
     assert_eq!(added.code, Some(0), "{added:?}");
 }

@@ -24,6 +24,9 @@ pub struct ClusterStatus {
     /// SHA-256 fingerprint of the cluster CA's certificate that this node uses, hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// Human-readable progress of the responding node, from when it joins or restarts until it serves clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup: Option<String>,
     /// Sorted by name.
     pub members: Vec<Member>,
 }

@@ -34,7 +34,7 @@ const TIMEOUT_S: RangeInclusive<u64> = 0..=86_400;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time for handing over the backlogs of flows, even if the clients have used up the timeout.
 const HAND_OVER_MIN: Duration = Duration::from_secs(5);
-/// How long `leave` waits for that. It is below the command line's request timeout.
+/// How long `leave` waits for that, and for another client to disconnect.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub async fn nodes(State(node): State<Arc<Node>>) -> Reply<NodeList> {
@@ -270,8 +270,15 @@ pub(super) async fn leave(node: &Arc<Node>, member: &Member) -> Result<(), ApiEr
     propose_drain(member, id, name, Some(Drain { rate_per_s: *Drain::RATES.end(), for_good: true })).await?;
     let left = async {
         let deadline = env::now() + LEAVE_TIMEOUT;
-        wait_until_drained(member, id, name, LEAVE_TIMEOUT).await?;
-        wait_until_handed_over(node, member, id, name, deadline).await?;
+        let clients = || member.broker.state().cluster().claims_of(id);
+        loop {
+            let before = clients();
+            match wait_until_drained(member, id, name, LEAVE_TIMEOUT).await {
+                Err(error) if error.kind == ErrorKind::Timeout && clients() < before => {}
+                drained => break drained?,
+            }
+        }
+        wait_until_handed_over(node, member, id, name, deadline.max(env::now() + HAND_OVER_MIN)).await?;
         Ok(member.raft.leave().await?)
     };
     let left = left.await;

@@ -43,8 +43,8 @@ pub enum ClusterCommand {
     },
     /// Join a cluster, with a token from a file, stdin or ROOKERY_TOKEN.
     ///
-    /// Returns once the node is ready and, if applicable, promoted to voter. Exits with 6 after 30 seconds; the
-    /// join then continues in the background.
+    /// Returns once the node is ready and, if applicable, promoted to voter, and shows progress on stderr. Exits
+    /// with 6 after 30 seconds without progress; the join then continues in the background.
     #[command(after_long_help = "Example:\n  rookery cluster join --token-file join.token")]
     Join {
         #[command(flatten)]

@@ -25,9 +25,10 @@ pub enum NodeCommand {
         /// Clients to disconnect per second. Defaults to drain.rate of the node at --api.
         #[arg(long, value_name = "PER_S", value_parser = drain_rate())]
         rate: Option<u32>,
-        /// Maximum time to wait. On timeout, exits with 6 while the drain continues.
-        #[arg(long, default_value = "600s", value_parser = duration)]
-        timeout: Duration,
+        /// Maximum time to wait. On timeout, exits with 6 while the drain continues. Defaults to 600s, renewed as long
+        /// as clients are leaving.
+        #[arg(long, value_parser = duration)]
+        timeout: Option<Duration>,
         /// Keep serving for this long first, so that load balancers can stop sending new clients.
         #[arg(long, value_parser = duration)]
         delay: Option<Duration>,
@@ -53,9 +54,10 @@ pub enum NodeCommand {
         /// Clients to disconnect per second. Defaults to drain.rate of the node at --api.
         #[arg(long, value_name = "PER_S", value_parser = drain_rate())]
         rate: Option<u32>,
-        /// Drain timeout. On timeout, exits with 6; rerun the command to continue.
-        #[arg(long, default_value = "600s", value_parser = duration)]
-        timeout: Duration,
+        /// Drain timeout. On timeout, exits with 6; rerun the command to continue. Defaults to 600s, renewed as long as
+        /// clients are leaving.
+        #[arg(long, value_parser = duration)]
+        timeout: Option<Duration>,
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,

@@ -19,7 +19,8 @@ use util::env;
 use super::codec::{LogId, SnapshotMeta, StoredMembership};
 use super::decoder::Decoder;
 use super::growth::LogGrowth;
-use super::snapshot::{Finished, Snapshots, run_blocking, run_in_place, with_reader};
+use super::install_progress::{InstallProgress, InstallStage};
+use super::snapshot::{Finished, Snapshots, run_blocking, run_in_place, size_bytes, with_reader};
 use super::types::{SnapshotData, TypeConfig};
 use super::{RaftLog, Replica, SnapshotView};
 use crate::store::OpenError;
@@ -45,6 +46,7 @@ pub struct Machine {
     /// The newest finished snapshot; builders finish on tasks of their own.
     current: Arc<Mutex<Option<Finished>>>,
     growth: Arc<LogGrowth>,
+    install_progress: Arc<InstallProgress>,
     /// Spent on packs since the start of the process.
     cpu_time: Arc<Mutex<Duration>>,
     applied: Option<LogId>,
@@ -76,6 +78,7 @@ impl Machine {
             snapshots,
             current,
             growth,
+            install_progress: Arc::default(),
             cpu_time: Arc::default(),
             applied: None,
             applied_index,
@@ -98,6 +101,10 @@ impl Machine {
 
     pub(super) fn growth(&self) -> Arc<LogGrowth> {
         self.growth.clone()
+    }
+
+    pub(super) fn install_progress(&self) -> Arc<InstallProgress> {
+        self.install_progress.clone()
     }
 
     pub(super) fn cpu_time(&self) -> Arc<Mutex<Duration>> {
@@ -244,9 +251,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
             None => {
                 // The snapshot must be valid and durable before the state is freed and the log before it is purged.
                 let (snapshots, replica, meta) = (self.snapshots.clone(), self.replica.clone(), meta.clone());
+                let progress = self.install_progress.clone();
                 let keeping = run_blocking(self.snapshots.uses_files(), move || {
+                    let meter = progress.begin(InstallStage::Verifying, size_bytes(&snapshot)?);
                     replica.sync_messages();
-                    snapshots.take_over(&meta, snapshot, |from| replica.check(from))
+                    snapshots.take_over(&meta, snapshot, |from| replica.check(&mut meter.metered(from)))
                 });
                 let finished = keeping.await?;
                 self.replica.unload().await;
@@ -255,7 +264,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         };
         let (replica, data) = (self.replica.clone(), finished.data.clone());
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        let load = move || with_reader(&data, |from| replica.install(index, from));
+        let meter = self.install_progress.begin(InstallStage::Loading, finished.bytes);
+        let load = move || with_reader(&data, |from| replica.install(index, &mut meter.metered(from)));
         run_blocking(self.snapshots.uses_files(), load).await?;
         if received {
             self.replica.fetch_messages().await;

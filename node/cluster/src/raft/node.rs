@@ -25,6 +25,7 @@ use super::erasure::Eraser;
 use super::group::{Group, RevertedLogs};
 use super::growth::SnapshotStats;
 use super::heard::Heard;
+use super::install_progress::InstallProgress;
 use super::membership::{Membership, SeenMembers, maintenance};
 use super::network::{AnnouncedCommit, Network};
 use super::probe::{self, MemberReport};
@@ -152,6 +153,7 @@ struct Inner {
     log: LogStore,
     compactor: Arc<Compactor>,
     apply_cpu_time: Arc<Mutex<Duration>>,
+    install_progress: Arc<InstallProgress>,
     eraser: Arc<Eraser>,
     route: watch::Receiver<Route>,
     applied: watch::Receiver<LogIndex>,
@@ -194,6 +196,7 @@ impl Node {
         let network = Network::new(channels.clone(), heard.clone(), answers.clone());
         let (announced, resets, snapshots) = (network.announced(), network.resets(), machine.snapshots());
         let apply_cpu_time = machine.cpu_time();
+        let install_progress = machine.install_progress();
         let (growth, applied, catch_ups) = (machine.growth(), machine.applied_changes(), network.catch_ups());
         let log_writes = log.writes.clone();
         let raft = env::spawn_on(
@@ -279,6 +282,7 @@ impl Node {
             log: store,
             compactor,
             apply_cpu_time,
+            install_progress,
             eraser,
             route,
             applied,
@@ -453,6 +457,10 @@ impl Node {
     /// Counts of this node's snapshots.
     pub fn snapshots(&self) -> SnapshotStats {
         self.0.compactor.growth.snapshots()
+    }
+
+    pub fn install_progress(&self) -> &InstallProgress {
+        &self.0.install_progress
     }
 
     /// Sets the free disk space that the log may use for lagging followers, beyond `kept_log_bytes`.

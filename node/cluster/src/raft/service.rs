@@ -19,6 +19,7 @@ use super::change::Change;
 use super::codec::{LogId, Vote};
 use super::deferred_answers::defer_answers;
 use super::discovery::Twin;
+use super::install_progress::InstallStage;
 use super::node::{ChangeError, Node};
 use super::proposer::Writes;
 use super::scope::scoped;
@@ -107,6 +108,26 @@ impl Handler {
         // The leader counts the entries as stored here.
         Ok(has_it && self.node.log().synced().await.is_ok())
     }
+
+    /// Stores the chunks of a snapshot of `size` bytes durably.
+    async fn receive_snapshot(
+        &self,
+        size: u64,
+        first: pb::SnapshotChunk,
+        mut rest: Streaming<pb::SnapshotChunk>,
+    ) -> Result<SnapshotData, Status> {
+        let damaged = |e: Damaged| Status::data_loss(e.to_string());
+        let meter = self.node.install_progress().begin(InstallStage::Receiving, size);
+        let folder = self.node.config().incoming_dir.as_deref();
+        let mut sink = Sink::create(folder, size).await.map_err(|e| damaged(e.into()))?;
+        let mut next = Some(first);
+        while let Some(chunk) = next {
+            sink.write(&chunk).await.map_err(damaged)?;
+            meter.add(chunk.data.len());
+            next = rest.message().await?;
+        }
+        sink.finish().await.map_err(damaged)
+    }
 }
 
 fn incomplete() -> Status {
@@ -181,7 +202,6 @@ impl Service for Handler {
         self.admit(&request).await?;
         let from = PeerId::of(&request)?;
         let mut chunks = request.into_inner();
-        let damaged = |e: Damaged| Status::data_loss(e.to_string());
         let mut first = chunks.message().await?.ok_or(Malformed::Missing("a first chunk"))?;
         let header = first.header.take().ok_or(Malformed::Missing("a header"))?;
         let size = header.size;
@@ -191,14 +211,10 @@ impl Service for Handler {
             return Ok(Response::new(pb::SnapshotResponse { vote: Some(wire::vote_out(&vote)) }));
         }
         info!("receiving a snapshot of {size} bytes from node {from:016x}");
-        let folder = self.node.config().incoming_dir.as_deref();
-        let mut sink = Sink::create(folder, size).await.map_err(|e| damaged(e.into()))?;
-        sink.write(&first).await.map_err(damaged)?;
-        drop(first);
-        while let Some(chunk) = chunks.message().await? {
-            sink.write(&chunk).await.map_err(damaged)?;
-        }
-        let data = sink.finish().await.map_err(damaged)?;
+        let received = self.receive_snapshot(size, first, chunks).await;
+        let failure = received.as_ref().err().map(|status| status.message().to_owned());
+        self.node.install_progress().set_failure(failure);
+        let data = received?;
         let leftover = match &data {
             SnapshotData::File(path) => Some(path.clone()),
             SnapshotData::Memory(_) => None,

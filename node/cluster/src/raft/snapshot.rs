@@ -42,11 +42,15 @@ pub struct Finished {
 impl Finished {
     /// May block.
     fn new(meta: SnapshotMeta, data: SnapshotData) -> io::Result<Self> {
-        let bytes = match &data {
-            SnapshotData::File(path) => std::fs::metadata(path)?.len(),
-            SnapshotData::Memory(bytes) => bytes.len() as u64,
-        };
-        Ok(Self { meta, data, bytes })
+        Ok(Self { meta, bytes: size_bytes(&data)?, data })
+    }
+}
+
+/// May block.
+pub(super) fn size_bytes(data: &SnapshotData) -> io::Result<u64> {
+    match data {
+        SnapshotData::File(path) => Ok(std::fs::metadata(path)?.len()),
+        SnapshotData::Memory(bytes) => Ok(bytes.len() as u64),
     }
 }
 

@@ -9,6 +9,7 @@ mod rejoin;
 #[cfg(feature = "testing")]
 mod simulated;
 mod start;
+mod startup;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,6 +118,8 @@ pub struct Node {
     configuration: Arc<Configuration>,
     dir: DataDir,
     identity: Arc<Identity>,
+    /// The node was a member when it was created, so it loads its data from disk at once.
+    is_resuming: bool,
     info: NodeInfo,
     runtime: Handle,
     pub(super) inquiries: Arc<dyn Inquiries>,
@@ -169,6 +172,7 @@ impl Node {
             mqtt: MqttEndpoint::new(shared.loops, info.connections_max),
             standby: shared.archive.clone().map(|archive| Standby::new(archive, dir.standby())),
             dir,
+            is_resuming: identity.cluster_id().is_some(),
             identity,
             info,
             runtime,

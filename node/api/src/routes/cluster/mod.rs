@@ -18,7 +18,7 @@ use state::NodeId;
 use util::env;
 use util::settings::HostPort;
 
-use self::status::{NO_LEASE, cluster_health, cluster_status};
+use self::status::{cluster_health, cluster_status};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::members::{COMMIT_TIMEOUT, check_copies, find, member_of};
@@ -29,10 +29,8 @@ use crate::{
 
 /// Bounds for the life of a join token, seconds: a minute to a month.
 const TOKEN_TTL_S: std::ops::RangeInclusive<u64> = 60..=2_592_000;
-/// How often to check whether a node serves clients or is down.
+/// How often to check whether a node is down.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long `init` and `join` wait for this node to serve clients.
-const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the new leader.
 const HANDED_OVER: Duration = Duration::from_secs(3);
 
@@ -86,21 +84,11 @@ pub async fn form(node: &Arc<Node>, mut backup: Option<RestoreSource>) -> Result
 
 /// Waits until clients can connect to this node and have their messages acknowledged.
 async fn wait_until_serving(node: &Node) -> Result<ClusterStatus, ApiError> {
-    let deadline = env::now() + SERVING_TIMEOUT;
-    loop {
-        let has_lease = node.member().is_some_and(|member| member.lease.is_valid());
-        let why = match (node.mqtt().is_listening(), has_lease) {
-            (true, true) => return Ok(cluster_status(node)),
-            (false, _) => node.mqtt().why_not_listening(),
-            (true, false) => NO_LEASE.to_owned(),
-        };
-        if env::now() >= deadline {
-            let what =
-                "the node is a member but is not serving clients yet; startup continues in the background";
-            return Err(ApiError::new(ErrorKind::Timeout, format!("{what}: {why}")));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    node.wait_until_serving().await.map_err(|why| {
+        let what = "the node is a member but is not serving clients yet; startup continues in the background";
+        ApiError::new(ErrorKind::Timeout, format!("{what}: {why}"))
+    })?;
+    Ok(cluster_status(node))
 }
 
 pub async fn token(

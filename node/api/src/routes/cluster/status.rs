@@ -41,6 +41,7 @@ fn status_outside_cluster(node: &Node) -> ClusterStatus {
         cluster_id: node.cluster_id().map(|id| id.to_string()),
         alone: node.is_alone(),
         node: node.info().name.clone(),
+        startup: node.startup_status(),
         ..ClusterStatus::default()
     }
 }
