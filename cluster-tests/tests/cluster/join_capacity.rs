@@ -1,8 +1,9 @@
-//! A node that cannot hold the cluster's backlog is refused, however it joins, and the backlog stays whole.
+//! A node that cannot hold the cluster's backlog or state is refused, however it joins, and the backlog stays whole.
 
 use cluster_tests::backlog::{MIB, Series, TIMEOUT, short_log};
 use cluster_tests::cluster::{Cluster, CommandOutput, cli};
 use cluster_tests::http;
+use cluster_tests::mqtt::{Client, Options, Props};
 use cluster_tests::wait::eventually;
 
 const BACKLOG_BYTES: usize = 3 * MIB;
@@ -47,6 +48,24 @@ fn a_small_node_is_refused_until_the_backlog_is_consumed() {
     eventually("the node is admitted", TIMEOUT, || {
         (try_join(&mut cluster, small).code == Some(0)).then_some(())
     });
+}
+
+#[test]
+fn a_node_with_less_memory_than_the_state_is_refused() {
+    let mut cluster = Cluster::start(1);
+    let mut publisher = Client::connect(cluster.mqtt(1), &Options::v5("publisher")).expect("connects");
+    let payload = "x".repeat(MIB / 4);
+    for topic in 0..32 {
+        let retained =
+            publisher.publish_with(&topic.to_string(), payload.as_str(), 1, true, Props::default());
+        retained.expect("PUBACK");
+    }
+    let small = cluster.spawn_another();
+    cluster.node(small).set_variable("ROOKERY__LIMITS__MAX_MEMORY_BYTES", &(4 * MIB).to_string());
+    respawn(&mut cluster, small, 64 * MIB);
+    let said = try_join(&mut cluster, small);
+    assert!(said.code != Some(0) && said.stderr.contains("its memory limit is 4 MiB"), "{said:?}");
+    assert_eq!(cluster.status_of(1).expect("a status").members.len(), 1);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Refuses a joining node that cannot hold the cluster's backlog. Every node stores all messages, so its disk budget
-//! would apply to the whole cluster, which would drop messages or refuse publishes until the backlog fits.
+//! Refuses a joining node that cannot hold the cluster's backlog or state. Every node stores all of both, so its limits
+//! would apply to the whole cluster, which would drop messages, or refuse publishes and sessions.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::Broker;
-use cluster::peer::{CheckCapacity, NotAdmitted};
+use cluster::peer::{Capacity, CheckCapacity, NotAdmitted};
 use cluster::raft::Completeness;
 use state::{FrozenBacklogs, NodeId};
 
@@ -38,20 +38,42 @@ fn of_volume(volume: Volume, configured_bytes: u64, standby_bytes: u64) -> u64 {
 /// [`check`], for the join service.
 pub(crate) fn checker(broker: &Arc<Broker>, me: NodeId) -> CheckCapacity {
     let broker = broker.clone();
-    Arc::new(move |capacity_bytes| {
+    Arc::new(move |capacity| {
         let broker = broker.clone();
-        Box::pin(async move { check(&broker, me, capacity_bytes).await })
+        Box::pin(async move { check(&broker, me, capacity).await })
     })
 }
 
 /// On the member `me`: checks the capacity of a joining node.
-pub(crate) async fn check(broker: &Broker, me: NodeId, capacity_bytes: u64) -> Result<(), NotAdmitted> {
+pub(crate) async fn check(broker: &Broker, me: NodeId, capacity: Capacity) -> Result<(), NotAdmitted> {
     let has_state = broker.state().cluster().node(me).is_some();
     if !has_state && tokio::time::timeout(STATE_TIMEOUT, broker.node.epoch_begun()).await.is_err() {
         let why = "the member has not replicated the cluster's state yet";
         return Err(NotAdmitted::Unavailable(why.to_owned()));
     }
     broker.node.log.catch_up().await;
+    if let Some(memory_bytes) = capacity.memory_bytes {
+        let state = broker.state().memory();
+        let state_bytes = (state.sessions + state.retained) as u64;
+        check_memory(memory_bytes, state_bytes, broker.node.memory.usage().limit)?;
+    }
+    check_backlog(broker, capacity.backlog_bytes).await
+}
+
+/// A node with less memory than the state takes would exceed its limit, or be killed, while it loads the snapshot.
+fn check_memory(memory_bytes: u64, state_bytes: u64, member_memory_bytes: u64) -> Result<(), NotAdmitted> {
+    if fits(memory_bytes, state_bytes, member_memory_bytes) {
+        return Ok(());
+    }
+    Err(NotAdmitted::Unfit(format!(
+        "its memory limit is {} MiB, but the cluster's state takes {} MiB, and every node holds all of it: give it \
+         as much memory as the other nodes, or raise its limits.max_memory_bytes",
+        memory_bytes / MIB,
+        state_bytes.div_ceil(MIB)
+    )))
+}
+
+async fn check_backlog(broker: &Broker, capacity_bytes: u64) -> Result<(), NotAdmitted> {
     let stats = broker.backlogs.stats();
     let is_complete = broker.backlogs.repair.completeness() == Completeness::Complete;
     // There are two upper bounds. The store includes garbage, and is no bound while it lacks records.
@@ -90,6 +112,13 @@ mod tests {
     fn a_node_needs_room_for_the_backlog_or_the_budget_of_the_member() {
         assert!(fits(300, 300, 1_000) && !fits(299, 300, 1_000));
         assert!(fits(990, 1_200, 1_000) && !fits(989, 1_200, 1_000));
+    }
+
+    #[test]
+    fn a_node_needs_memory_for_the_state_or_as_much_as_the_member() {
+        assert!(matches!(check_memory(500 * MIB, 900 * MIB, 4_000 * MIB), Err(NotAdmitted::Unfit(_))));
+        assert_eq!(check_memory(1_000 * MIB, 900 * MIB, 4_000 * MIB), Ok(()));
+        assert_eq!(check_memory(500 * MIB, 900 * MIB, 500 * MIB), Ok(()), "a full cluster can still grow");
     }
 
     #[test]

@@ -42,8 +42,23 @@ pub(super) const REFUSAL_LOG_INTERVAL_MS: u64 = 10_000;
 /// Adds a joining node to the cluster, and returns the members.
 pub type Admit = Arc<dyn Fn(Member) -> BoxFuture<'static, Result<Vec<Member>, NotAdmitted>> + Send + Sync>;
 
-/// Checks that a joining node with this capacity for stored messages, in bytes, can hold the cluster's backlog.
-pub type CheckCapacity = Arc<dyn Fn(u64) -> BoxFuture<'static, Result<(), NotAdmitted>> + Send + Sync>;
+/// What a joining node can hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// Disk space for stored messages.
+    pub backlog_bytes: u64,
+    /// The node's memory limit. `None`: it has none, or is of an older release.
+    pub memory_bytes: Option<u64>,
+}
+
+impl Capacity {
+    pub(super) fn from_wire(backlog_bytes: Option<u64>, memory_bytes: Option<u64>) -> Option<Self> {
+        Some(Self { backlog_bytes: backlog_bytes?, memory_bytes })
+    }
+}
+
+/// Checks that a joining node can hold the cluster's state and backlog.
+pub type CheckCapacity = Arc<dyn Fn(Capacity) -> BoxFuture<'static, Result<(), NotAdmitted>> + Send + Sync>;
 
 /// Why a joining node with a valid token was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,14 +108,14 @@ pub enum JoinError {
 }
 
 /// Asks the members that the token names, one after the other, to admit `me`. May be repeated.
-/// `capacity_bytes` is this node's capacity for stored messages; `None` skips the check, for a node that has them already.
+/// Without a `capacity`, none is checked: for a node that has the cluster's data already.
 ///
 /// # Errors
 /// See [`JoinError`].
 pub async fn join(
     token: &JoinToken,
     me: &Member,
-    capacity_bytes: Option<u64>,
+    capacity: Option<Capacity>,
     runtime: &Handle,
 ) -> Result<Joined, JoinError> {
     if token.expires_s <= env::wall_ms() / 1000 {
@@ -108,7 +123,7 @@ pub async fn join(
     }
     let mut unreachable = Vec::new();
     for seed in &token.seeds {
-        match ask(token, me, capacity_bytes, runtime, seed).await {
+        match ask(token, me, capacity, runtime, seed).await {
             Err(JoinError::Unreachable(why)) => unreachable.push(format!("{seed}: {why}")),
             result => return result,
         }
@@ -122,7 +137,7 @@ pub async fn join(
 async fn ask(
     token: &JoinToken,
     me: &Member,
-    capacity_bytes: Option<u64>,
+    capacity: Option<Capacity>,
     runtime: &Handle,
     seed: &str,
 ) -> Result<Joined, JoinError> {
@@ -143,7 +158,8 @@ async fn ask(
         nonce: nonce.to_vec().into(),
         joiner: Some(me.clone().into()),
         proof: bytes::Bytes::new(),
-        capacity_bytes,
+        capacity_bytes: capacity.map(|capacity| capacity.backlog_bytes),
+        memory_bytes: capacity.and_then(|capacity| capacity.memory_bytes),
     };
     request.proof = hmac::sign(&key, &request_bytes(&request)).as_ref().to_vec().into();
     let mut client = MembershipClient::new(channel);
@@ -269,8 +285,8 @@ impl Membership for JoinService {
                 warn!(%from, suppressed, "rejected a join request: {}", status.message());
             }
         })?;
-        if let Some(capacity_bytes) = request.capacity_bytes {
-            (self.check_capacity)(capacity_bytes).await?;
+        if let Some(capacity) = Capacity::from_wire(request.capacity_bytes, request.memory_bytes) {
+            (self.check_capacity)(capacity).await?;
         }
         info!("node {:016x} ({}) at {} is joining with a token", joiner.node, joiner.name, joiner.peer_addr);
         let members = (self.admit)(joiner).await?;

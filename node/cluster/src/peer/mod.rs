@@ -39,7 +39,9 @@ pub use connection::{Caller, PeerStream};
 pub use dial::Dial;
 pub use inquiry::{Answerer, inquiry_server};
 pub use introductions::{CallerRun, Introductions};
-pub use join::{Admit, CheckCapacity, JoinError, JoinService, Joined, NotAdmitted, join, membership_server};
+pub use join::{
+    Admit, Capacity, CheckCapacity, JoinError, JoinService, Joined, NotAdmitted, join, membership_server,
+};
 pub use join_secret::{JoinSecret, JoinSecretError};
 pub use keyring::{Grant, Keyring, Save, Step, StepError, TrustState};
 pub use member::Member;

@@ -18,7 +18,7 @@ use util::rate_limit::RateLimit;
 
 use super::channel::endpoint;
 use super::connection::Caller;
-use super::join::{MAX_TEXT, REFUSAL_LOG_INTERVAL_MS, put, put_member, speak_over};
+use super::join::{Capacity, MAX_TEXT, REFUSAL_LOG_INTERVAL_MS, put, put_member, speak_over};
 use super::join_secret::JoinSecret;
 use super::member::Member;
 use super::protocol;
@@ -50,8 +50,8 @@ pub struct Sought {
     pub seeker: Member,
     /// The nodes that may found the cluster, as configured on the seeker: HOST:PORT, in order.
     pub seeds: Vec<String>,
-    /// The seeker's capacity for stored messages. Older releases do not send it.
-    pub capacity_bytes: Option<u64>,
+    /// The seeker's capacity. Older releases do not send it.
+    pub capacity: Option<Capacity>,
 }
 
 /// Answers nodes that have the join secret.
@@ -102,7 +102,8 @@ pub async fn seek(secret: &JoinSecret, asked: &Sought, seed: &str) -> Result<(No
         seeker: Some(asked.seeker.clone().into()),
         seeds: asked.seeds.clone(),
         proof: bytes::Bytes::new(),
-        capacity_bytes: asked.capacity_bytes,
+        capacity_bytes: asked.capacity.map(|capacity| capacity.backlog_bytes),
+        memory_bytes: asked.capacity.and_then(|capacity| capacity.memory_bytes),
     };
     request.proof = hmac::sign(secret.key(), &request_bytes(&binding, &request)).as_ref().to_vec().into();
     let mut client = FormationClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
@@ -155,7 +156,8 @@ impl SeekService {
         });
         let seeker =
             seeker.ok_or_else(|| Status::invalid_argument("the discovery request has no node identity"))?;
-        Ok(Sought { seeker, seeds: request.seeds.clone(), capacity_bytes: request.capacity_bytes })
+        let capacity = Capacity::from_wire(request.capacity_bytes, request.memory_bytes);
+        Ok(Sought { seeker, seeds: request.seeds.clone(), capacity })
     }
 }
 

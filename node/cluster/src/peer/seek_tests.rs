@@ -18,7 +18,8 @@ fn secret(of: char) -> JoinSecret {
 
 fn asked() -> Sought {
     let seeker = Member { node: 9, name: "new".into(), peer_addr: "127.0.0.1:9".into() };
-    Sought { seeker, seeds: vec!["a:1".into(), "b:1".into()], capacity_bytes: Some(1 << 30) }
+    let capacity = Some(Capacity { backlog_bytes: 1 << 30, memory_bytes: Some(1 << 29) });
+    Sought { seeker, seeds: vec!["a:1".into(), "b:1".into()], capacity }
 }
 
 /// Serves `routes` over TLS, and returns the address.

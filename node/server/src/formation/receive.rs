@@ -25,8 +25,8 @@ async fn answer(member: Weak<Member>, sought: Sought) -> Found {
             return Err(crate::archive::RETIRED.to_owned());
         }
         // The join checks this too, but by then the member with the same name would have been removed.
-        if let Some(capacity_bytes) = sought.capacity_bytes {
-            let checked = capacity::check(&member.broker, member.id(), capacity_bytes).await;
+        if let Some(capacity) = sought.capacity {
+            let checked = capacity::check(&member.broker, member.id(), capacity).await;
             checked.map_err(|(NotAdmitted::Unavailable(why) | NotAdmitted::Unfit(why))| why)?;
         }
         make_room(&member, &sought.seeker).await?;

@@ -130,8 +130,8 @@ impl Search {
     /// The answer of each seed, in the order of the configuration.
     async fn ask_seeds(&self) -> Result<Vec<(String, Answer)>, StartError> {
         let seeds = seeds(&self.node);
-        let capacity_bytes = Some(self.node.capacity_bytes().await?);
-        let asked = Sought { seeker: self.node.as_peer(), seeds: seeds.clone(), capacity_bytes };
+        let capacity = Some(self.node.capacity().await?);
+        let asked = Sought { seeker: self.node.as_peer(), seeds: seeds.clone(), capacity };
         let answers = seeds.iter().map(|seed| {
             let (secret, asked, seed) = (self.secret.clone(), asked.clone(), seed.clone());
             let asking = env::spawn_on(self.node.runtime(), async move {

@@ -58,9 +58,8 @@ impl<'a> Replacement<'a> {
     }
 
     async fn join_and_restart(&self, token: &JoinToken) -> Result<(), StartError> {
-        let capacity_bytes = self.node.capacity_bytes().await?;
-        let joined =
-            peer::join(token, &self.node.as_peer(), Some(capacity_bytes), &self.node.runtime).await?;
+        let capacity = self.node.capacity().await?;
+        let joined = peer::join(token, &self.node.as_peer(), Some(capacity), &self.node.runtime).await?;
         let (dir, me) = (self.node.dir.clone(), self.node.id());
         env::blocking(move || {
             let identity = successor(&dir, me)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::peer::{self, ClusterId, JoinToken, Keyring};
+use cluster::peer::{self, Capacity, ClusterId, JoinToken, Keyring};
 use tokio::sync::MutexGuard;
 use tracing::{info, warn};
 use util::{env, text};
@@ -13,6 +13,7 @@ use super::alone::Replacement;
 use crate::archive::FailoverMonitor;
 use crate::error::StartError;
 use crate::member::Member;
+use crate::memory::memory_limit_bytes;
 use crate::restore::RestoreSource;
 use crate::{capacity, formation, founding, restore, shown};
 
@@ -92,13 +93,17 @@ fn saved_keyring(node: &Node, cluster: ClusterId) -> Result<Keyring, StartError>
 }
 
 impl Node {
-    /// The capacity for stored messages that this node reports when it joins a cluster.
-    pub(crate) async fn capacity_bytes(&self) -> Result<u64, StartError> {
+    /// The capacity that this node reports when it joins a cluster.
+    pub(crate) async fn capacity(&self) -> Result<Capacity, StartError> {
         let (dir, configured_bytes) = (self.dir.clone(), self.config().limits.max_backlog_bytes);
         let standby_bytes = self.standby().map_or(0, |standby| standby.failover().store_bytes());
-        env::blocking(move || capacity::measure(dir.root(), configured_bytes, standby_bytes))
-            .await
-            .map_err(StartError::Runtime)
+        let max_memory_bytes = self.config().limits.max_memory_bytes;
+        env::blocking(move || {
+            let backlog_bytes = capacity::measure(dir.root(), configured_bytes, standby_bytes)
+                .map_err(StartError::Runtime)?;
+            Ok(Capacity { backlog_bytes, memory_bytes: memory_limit_bytes(max_memory_bytes) })
+        })
+        .await
     }
 }
 
@@ -189,10 +194,9 @@ impl<'a> Bootstrap<'a> {
                 )));
             }
         }
-        let capacity_bytes = self.node.capacity_bytes().await?;
+        let capacity = self.node.capacity().await?;
         self.node.formation.stop_answering().await;
-        let joined =
-            peer::join(token, &self.node.as_peer(), Some(capacity_bytes), &self.node.runtime).await?;
+        let joined = peer::join(token, &self.node.as_peer(), Some(capacity), &self.node.runtime).await?;
         if let Some(standby) = self.node.standby() {
             standby.discard_replay().await;
         }
