@@ -8,10 +8,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use state::{Incarnation, Listed, Span, Walked, walk_clients};
+use state::{CLIENT_SHARDS, Incarnation, Listed, scan_clients};
 use util::env::{self, Instant};
 
 use super::member::Member;
+use super::node::Node;
 
 /// The worst clients that are kept, for each way to be bad.
 const KEPT: usize = 1_000;
@@ -19,6 +20,8 @@ const KEPT: usize = 1_000;
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// And for so many times as long as it took.
 const REST: u32 = 100;
+/// How long a request waits for a new survey if there is an older one. Peers wait a second for this node's answer.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The measure by which slow consumers are ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -74,20 +77,12 @@ impl Survey {
     /// Looks at the clients of this node, and at the sessions whose clients are away. Blocks for long.
     fn take(member: &Member) -> Self {
         let mut survey = Self::default();
-        let mut span = Span::after(None);
-        loop {
-            let found = Mutex::new(&mut survey);
-            // Says no to every client: none has to be sorted then.
-            let looks = |client: &Listed<'_>| {
+        for shard in 0..CLIENT_SHARDS {
+            scan_clients(member.broker.state(), shard, |client| {
                 if let Some(laggard) = laggard(member, client) {
-                    found.lock().add(laggard);
+                    survey.add(laggard);
                 }
-                false
-            };
-            match walk_clients(|| member.broker.state(), &span, looks, |_| true) {
-                Walked::Paused(at) => span = Span::after(Some(at)),
-                Walked::End | Walked::Stopped => break,
-            }
+            });
         }
         for lag in [Lag::Waiting, Lag::Dropped, Lag::Slow] {
             survey.sort(lag);
@@ -133,7 +128,7 @@ fn laggard(member: &Member, client: &Listed<'_>) -> Option<Laggard> {
         (waiting, dropped) = (session.queued as u64, session.dropped);
     }
     let broker = &member.broker;
-    if let Some(conn) = broker.clients().owner(client.client, client.incarnation()).filter(|_| is_here) {
+    if is_here && let Some(conn) = broker.clients().owner(client.client, client.incarnation()) {
         let outstanding = conn.outstanding();
         if !client.is_persistent() {
             waiting = u64::from(outstanding.in_flight) + outstanding.queued as u64;
@@ -141,9 +136,11 @@ fn laggard(member: &Member, client: &Listed<'_>) -> Option<Laggard> {
         dropped += broker.node.drops.of_connection(&conn);
         slow_ms = outstanding.behind_for_ms;
     }
-    let (client, incarnation) = (client.client.clone(), client.incarnation());
-    let laggard = Laggard { client, incarnation, is_here, waiting, dropped, slow_ms };
-    (waiting > 0 || dropped > 0 || slow_ms > 0).then_some(laggard)
+    if waiting == 0 && dropped == 0 && slow_ms == 0 {
+        return None;
+    }
+    let incarnation = client.incarnation();
+    Some(Laggard { client: client.client.clone(), incarnation, is_here, waiting, dropped, slow_ms })
 }
 
 /// The last survey of a node.
@@ -190,9 +187,48 @@ impl Surveys {
     }
 }
 
+impl Node {
+    /// As [`Surveys::recent`], for a request: returns the previous survey if a new one takes long.
+    pub async fn prompt_survey(self: &Arc<Self>, member: &Arc<Member>) -> Arc<Survey> {
+        let node = self.clone();
+        let member = member.clone();
+        refresh_or(self.surveys().last(), async move { node.surveys().recent(&member).await }).await
+    }
+}
+
+/// The result of `refresh`, or `previous` after [`REFRESH_TIMEOUT`]. `refresh` completes even if the caller gives up, so
+/// that the next request does not start another scan.
+async fn refresh_or(
+    previous: Option<Arc<Survey>>,
+    refresh: impl Future<Output = Arc<Survey>> + Send + 'static,
+) -> Arc<Survey> {
+    let refreshing = env::spawn(refresh);
+    let refreshed = match previous {
+        Some(previous) => tokio::time::timeout(REFRESH_TIMEOUT, refreshing).await.unwrap_or(Ok(previous)),
+        None => refreshing.await,
+    };
+    // The task fails only when the runtime stops.
+    refreshed.unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_survey_does_not_delay_a_request_and_still_completes() {
+        let survey = |waiting| Arc::new(Survey { waiting, ..Survey::default() });
+        for (previous, takes_ms, expected) in [(Some(1), 100, 2), (Some(1), 5_000, 1), (None, 5_000, 2)] {
+            let (done, completed) = tokio::sync::oneshot::channel();
+            let refresh = async move {
+                tokio::time::sleep(Duration::from_millis(takes_ms)).await;
+                done.send(()).unwrap();
+                survey(2)
+            };
+            assert_eq!(refresh_or(previous.map(survey), refresh).await.waiting, expected);
+            completed.await.unwrap();
+        }
+    }
 
     #[test]
     fn the_worst_clients_are_kept_in_order() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::backlog::feeds::Feeds;
-use crate::cow::{CowMap, FrozenShard, shard_of};
+use crate::cow::{CowMap, FrozenShard, shard_of, touch};
 use crate::limits::LISTING_VISITS_MAX;
 use crate::sessions::Claimed;
 use crate::sessions::listed::Listed;
@@ -66,12 +66,22 @@ impl Span {
         first.map_or(0, shard_of)..=last.map_or(CowMap::<()>::shards() - 1, shard_of)
     }
 
-    /// Whether a key of this shard, which is one of [`Self::shards`], is in it.
-    fn has(&self, shard: usize, key: &str) -> bool {
+    /// The entries of a shard that are in the span. `shard` is one of [`Self::shards`].
+    fn select<'a, V: Clone>(&self, shard: usize, frozen: &'a FrozenShard<V>) -> Vec<(&'a Arc<str>, &'a V)> {
         let (first, last) = self.ends();
-        let is_behind =
-            first.is_none_or(|first| rank(first) < (shard, key) || (first == key && self.has_first()));
-        is_behind && last.is_none_or(|last| (shard, key) <= rank(last))
+        // Reading a key is a cache miss, and only the shards of the two ends need it.
+        let first = first.filter(|first| shard_of(first) == shard);
+        let last = last.filter(|last| shard_of(last) == shard);
+        let mut entries: Vec<_> = frozen.iter().collect();
+        if first.is_some() || last.is_some() {
+            touch(entries.iter().map(|(key, _)| -> &str { key }));
+            entries.retain(|(key, _)| {
+                let key: &str = key;
+                first.is_none_or(|first| first < key || (first == key && self.has_first()))
+                    && last.is_none_or(|last| key <= last)
+            });
+        }
+        entries
     }
 
     fn has_first(&self) -> bool {
@@ -101,7 +111,7 @@ fn walk<V: Clone, C>(
     let (shards, mut visits) = (span.shards(), 0);
     for shard in shards.clone() {
         let (frozen, context) = freeze(shard);
-        let here: Vec<(&Arc<str>, &V)> = frozen.iter().filter(|(key, _)| span.has(shard, key)).collect();
+        let here = span.select(shard, &frozen);
         let found = here.iter().enumerate().filter(|(_, (key, value))| wanted(&context, key, value));
         // Usually few are visited: a heap does not sort the others.
         let mut heap: BinaryHeap<_> = found.map(|(at, (key, _))| Reverse((*key, at))).collect();
@@ -129,6 +139,31 @@ fn listed<'a>((ups, feeds): &'a ListingContext, client: &'a Arc<str>, claimed: &
     Listed::new(client, claimed, owner, feeds)
 }
 
+fn freeze_clients(state: &State, shard: usize) -> (FrozenShard<Claimed>, ListingContext) {
+    (state.sessions.claims().freeze(shard), (state.cluster.nodes.ups(), state.queues.feeds.clone()))
+}
+
+/// The number of shards for [`scan_clients`].
+pub const CLIENT_SHARDS: usize = CowMap::<()>::shards();
+/// Clients that a scan loads into the cache together.
+const SCAN_BATCH: usize = 64;
+
+/// Visits the client ids of one shard in no particular order, which is cheaper than [`walk_clients`]. The lock
+/// `state` is released first.
+pub fn scan_clients(state: impl Deref<Target = State>, shard: usize, mut visit: impl FnMut(&Listed<'_>)) {
+    let (frozen, context) = freeze_clients(&state, shard);
+    drop(state);
+    let entries: Vec<_> = frozen.iter().collect();
+    for batch in entries.chunks(SCAN_BATCH) {
+        // Tight loops, in which the cache misses overlap.
+        touch(batch.iter().map(|(client, _)| -> &str { client }));
+        std::hint::black_box(batch.iter().filter_map(|(_, claimed)| claimed.owner()).count());
+        for (client, claimed) in batch {
+            visit(&listed(&context, client, claimed));
+        }
+    }
+}
+
 /// Visits client ids, see [`LISTING_VISITS_MAX`]. `state` locks the state; it is called once per shard.
 pub fn walk_clients<S: Deref<Target = State>>(
     state: impl Fn() -> S,
@@ -136,13 +171,9 @@ pub fn walk_clients<S: Deref<Target = State>>(
     wanted: impl Fn(&Listed<'_>) -> bool,
     mut visit: impl FnMut(&Listed<'_>) -> bool,
 ) -> Walked {
-    let freeze = |shard| {
-        let state = state();
-        (state.sessions.claims().freeze(shard), (state.cluster.nodes.ups(), state.queues.feeds.clone()))
-    };
     walk(
         span,
-        freeze,
+        |shard| freeze_clients(&state(), shard),
         |context, client, claimed| wanted(&listed(context, client, claimed)),
         |context, client, claimed| visit(&listed(context, client, claimed)),
     )

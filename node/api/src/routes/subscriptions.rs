@@ -100,7 +100,8 @@ async fn scan_step(
     let (own, owners) = env::blocking(move || {
         let (member, span, after, filter) = look;
         let is_on = |client: &Listed<'_>| on.is_none() || client.owner.map(|(node, _)| node) == on;
-        let wanted = |client: &Listed<'_>| client.is_persistent() && is_on(client);
+        let wanted =
+            |client: &Listed<'_>| is_on(client) && client.filters().any(|its| filter.topics.admits(its));
         collect(&member, &span, &after, &filter, limit, wanted, |client, behind, take| {
             client.subscriptions(behind).all(take)
         })

@@ -6,7 +6,7 @@ use broker::Broker;
 use mqtt::tenant::{self, Tenant};
 use server::Member;
 pub use state::TenantItem as Kind;
-use state::{Settings, SettingsTable, Span, Walked, walk_clients, walk_settings};
+use state::{CLIENT_SHARDS, Settings, SettingsTable, Span, Walked, scan_clients, walk_settings};
 use util::env;
 
 /// Retained topics or delayed messages examined under one lock of the state.
@@ -130,14 +130,16 @@ impl Inventory {
     }
 
     fn scan_clients(&self, visit: Visitor<'_>) {
-        let mut after = None;
-        while let Walked::Paused(at) = walk_clients(
-            || self.broker.state(),
-            &Span::after(after.take()),
-            |client| self.owns(client.client),
-            |client| visit(client.client),
-        ) {
-            after = Some(at);
+        let mut wants_more = true;
+        for shard in 0..CLIENT_SHARDS {
+            scan_clients(self.broker.state(), shard, |client| {
+                if wants_more && self.owns(client.client) {
+                    wants_more = visit(client.client);
+                }
+            });
+            if !wants_more {
+                return;
+            }
         }
     }
 

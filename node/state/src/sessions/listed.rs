@@ -57,6 +57,12 @@ impl<'a> Listed<'a> {
         }
     }
 
+    /// The topic filters of a persistent session. Unlike [`Self::subscriptions`], this copies nothing.
+    pub fn filters(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let subs = self.claimed.session().map(|session| session.subs().iter());
+        subs.into_iter().flatten().map(|(filter, _)| filter.as_str())
+    }
+
     /// The subscriptions of a persistent session after this filter, sorted by filter.
     pub fn subscriptions(&self, after: &str) -> impl Iterator<Item = Subscription> + use<'a> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);

@@ -146,6 +146,20 @@ fn a_listing_holds_no_lock_and_its_steps_are_bounded() {
 }
 
 #[test]
+fn a_scan_visits_every_client_once_without_the_lock() {
+    let rig = crowd(1_000);
+    let mut scanned = Vec::new();
+    for shard in 0..crate::CLIENT_SHARDS {
+        crate::scan_clients(state(&rig), shard, |client| {
+            assert!(rig.try_write().is_some(), "the state is free");
+            scanned.push(client.info());
+        });
+    }
+    scanned.sort_by(|one, other| rank(&one.client).cmp(&rank(&other.client)));
+    assert_eq!(scanned, page(&rig, &Span::after(None), |_| true).0);
+}
+
+#[test]
 fn a_span_has_the_keys_between_its_ends() {
     let rig = crowd(1_000);
     let listed = |span: &Span| -> Vec<String> {

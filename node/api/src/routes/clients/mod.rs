@@ -7,6 +7,7 @@ pub mod presence;
 pub mod queue;
 pub mod worst;
 
+use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -181,13 +182,18 @@ impl Wanted {
         let is_found = |text: &str| {
             self.name_contains(conn.client(), text)
                 || conn.principal().is_some_and(|principal| self.name_contains(&principal.name, text))
-                || conn.address().is_some_and(|address| address.to_string().contains(text))
+                || (may_be_in_address(text) && conn.address().is_some_and(|at| at.to_string().contains(text)))
         };
         let is_user = |user: &str| conn.principal().is_some_and(|principal| &*principal.name == user);
         self.filter.user.as_deref().is_none_or(is_user)
             && self.filter.search.as_deref().is_none_or(is_found)
             && self.network.is_none_or(|network| conn.address().is_some_and(|at| network.contains(at.ip())))
     }
+}
+
+/// Rules out most searches before a connection's address is read, which may take a system call.
+fn may_be_in_address(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:[]%".contains(&byte))
 }
 
 fn connection_info(broker: &Broker, conn: &Conn) -> ConnectionInfo {
@@ -353,22 +359,32 @@ async fn scan_step(
     let (broker, looked_at) = (member.broker.clone(), span.clone());
     // The queue of a flow can be inspected by its id, but no listing or bulk action includes it.
     let is_by_id = matches!(span, Span::Only(_));
-    let (mut found, walked) = env::blocking(move || {
+    let (mut found, mut owners, walked) = env::blocking(move || {
         let (mut found, mut room) = (Vec::new(), PageBudget::new(limit));
+        let owners = RefCell::new(BTreeSet::new());
+        let matches_in_state = |client: &Listed<'_>| {
+            if !looks.admits(client) || (!is_by_id && client.client.starts_with(CONSUMER_PREFIX)) {
+                return false;
+            }
+            // Its node decides whether the connection matches.
+            if about_connections && let Some((owner, _)) = client.owner {
+                owners.borrow_mut().insert(owner);
+            }
+            looks.admits_unseen(client.client)
+        };
         let walked = walk_clients(
             || broker.state(),
             &looked_at,
-            |client| looks.admits(client) && (is_by_id || !client.client.starts_with(CONSUMER_PREFIX)),
+            matches_in_state,
             |client| {
-                // The clients' nodes decide which of them match.
-                let has_room = about_connections || room.take(client.client.len());
+                let has_room = room.take(client.client.len());
                 if has_room {
                     found.push(client.info());
                 }
                 has_room
             },
         );
-        (found, walked)
+        (found, owners.into_inner(), walked)
     })
     .await;
     let mut end = match walked {
@@ -376,8 +392,7 @@ async fn scan_step(
         Walked::Paused(at) => Some(at),
         Walked::Stopped => found.last().map(|client| client.client.to_string()),
     };
-    let owners: BTreeSet<NodeId> =
-        found.iter().filter_map(|client| client.owner.map(|(node, _)| node)).collect();
+    owners.extend(found.iter().filter_map(|client| client.owner.map(|(node, _)| node)));
     let question = Question::Connections {
         span: end.as_ref().map_or_else(|| span.clone(), |end| span.until(end.clone())),
         filter: ClientFilter { node: None, ..filter.clone() },
@@ -392,6 +407,12 @@ async fn scan_step(
         {
             end = Some(upto);
         }
+    }
+    if about_connections {
+        let by_connection = connected.keys().filter(|id| !wanted.admits_unseen(id));
+        let known = by_connection.filter_map(|id| member.broker.state().sessions().client(id));
+        found.extend(known.filter(|client| client.owner.is_some()));
+        found.sort_by(|one, other| rank(&one.client).cmp(&rank(&other.client)));
     }
     if let Some(end) = end.as_deref() {
         found.retain(|client| rank(&client.client) <= rank(end));
@@ -411,4 +432,32 @@ async fn scan_step(
     }
     add_logins(&member.broker.state(), &mut clients);
     Ok(ClientPage { clients, next: end, unanswered: names.of_all(unanswered), total: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use state::rank;
+
+    use crate::testing::{Here, call};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn matches_by_id_and_by_connection_are_listed_once_and_in_order() {
+        let here = Here::serving().await;
+        let mut ids = ["a", "127.0", "b", "x127.0", "c"];
+        let mut sockets = Vec::new();
+        for id in ids {
+            sockets.push(here.connect(id, "t").await);
+        }
+        ids.sort_by_key(|id| rank(id));
+        for query in ["search=127.0&limit=1", "search=127.0&limit=9", "address=127.0.0.0/8&limit=2"] {
+            let mut listed = Vec::new();
+            let mut cursor = Some(String::new());
+            while let Some(after) = cursor {
+                let (_, page) = call("GET", format!("/api/v1/clients?{query}{after}")).send(&here).await;
+                listed.extend(page["clients"].as_array().unwrap().iter().map(|client| client["id"].clone()));
+                cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
+            }
+            assert_eq!(listed, ids, "{query}");
+        }
+    }
 }

@@ -1,7 +1,6 @@
 //! Sorted client listings with a total. There is no index: each page scans all client IDs and keeps the first matches
 //! after the cursor. The sort keys are replicated, so other nodes scan only for filters on users and addresses.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use broker::CONSUMER_PREFIX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use server::{Member, Node};
-use state::{Listed, NodeId, Span, Walked, walk_clients};
+use state::{CLIENT_SHARDS, Listed, NodeId, scan_clients};
 use tokio::sync::Semaphore;
 use util::env::{self, Instant};
 
@@ -95,17 +94,17 @@ pub struct Matches {
 }
 
 impl Matches {
-    fn add(&mut self, key: SortKey, scan: &Scan) {
+    fn add(&mut self, rank: u64, id: &Arc<str>, scan: &Scan) {
         self.total += 1;
-        if scan.after.as_ref().is_some_and(|after| key <= *after) {
+        if scan.after.as_ref().is_some_and(|after| (rank, id) <= (after.0, &after.1)) {
             return;
         }
         self.after_cursor += 1;
         if self.first.len() < scan.limit {
-            self.first.insert(key);
-        } else if self.first.last().is_some_and(|last| key < *last) {
+            self.first.insert((rank, id.clone()));
+        } else if self.first.last().is_some_and(|last| (rank, id) < (last.0, &last.1)) {
             self.first.pop_last();
-            self.first.insert(key);
+            self.first.insert((rank, id.clone()));
         }
     }
 
@@ -127,7 +126,7 @@ impl Matches {
     }
 }
 
-/// The matches of one step, and the client ID after which the scan resumes.
+/// The matches of one step, and where the scan resumes. Only the scanning node interprets that.
 type ScanStep = (Matches, Option<String>);
 
 /// Runs one step of a scan on this node. `None`: the filter names a node that is unknown here.
@@ -135,44 +134,37 @@ pub async fn step_here(
     member: Arc<Member>,
     scan: Scan,
     source: ScanSource,
-    mut resume: Option<String>,
+    resume: Option<String>,
 ) -> Option<ScanStep> {
     let wanted = Wanted::new(&member, &scan.filter).ok()?;
+    let mut shard: usize = resume.map_or(Ok(0), |shard| shard.parse()).ok()?;
     let permit = SCAN_PERMITS.acquire().await.ok()?;
     env::blocking(move || {
         let _permit = permit;
-        let (began, matches) = (env::now(), RefCell::new(Matches::default()));
-        // Returning false spares `walk_clients` its own sorting.
-        let visit = |client: &Listed<'_>| {
-            if is_match(&member, &wanted, source, client) {
-                matches.borrow_mut().add((scan.order.rank(client), client.client.clone()), &scan);
-            }
-            false
-        };
-        while let Walked::Paused(at) =
-            walk_clients(|| member.broker.state(), &Span::after(resume.take()), visit, |_| true)
-        {
-            resume = Some(at);
-            if began.elapsed() >= STEP_BUDGET {
-                break;
-            }
+        let deadline = env::now() + STEP_BUDGET;
+        let mut matches = Matches::default();
+        while shard < CLIENT_SHARDS && env::now() < deadline {
+            scan_clients(member.broker.state(), shard, |client| {
+                if is_match(&member, &wanted, source, client) {
+                    matches.add(scan.order.rank(client), client.client, &scan);
+                }
+            });
+            shard += 1;
         }
-        let mut matches = matches.into_inner();
         matches.truncate(scan.limit);
-        Some((matches, resume))
+        Some((matches, (shard < CLIENT_SHARDS).then(|| shard.to_string())))
     })
     .await
 }
 
 fn is_match(member: &Member, wanted: &Wanted, source: ScanSource, client: &Listed<'_>) -> bool {
-    if !wanted.admits(client) || client.client.starts_with(CONSUMER_PREFIX) {
-        return false;
-    }
+    let is_listed = || wanted.admits(client) && !client.client.starts_with(CONSUMER_PREFIX);
     match source {
-        ScanSource::State => wanted.admits_unseen(client.client),
+        ScanSource::State => is_listed() && wanted.admits_unseen(client.client),
         ScanSource::Connections => {
             let connection = || member.broker.clients().owner(client.client, client.incarnation());
             client.owner.is_some_and(|(owner, _)| owner == member.id())
+                && is_listed()
                 && !wanted.admits_unseen(client.client)
                 && connection().is_some_and(|conn| wanted.admits_connection(&conn))
         }
@@ -294,8 +286,8 @@ mod tests {
                 let mut page = Matches::default();
                 for on_one_node in keys.chunks(90) {
                     let mut part = Matches::default();
-                    for key in on_one_node {
-                        part.add(key.clone(), &scan);
+                    for (rank, id) in on_one_node {
+                        part.add(*rank, id, &scan);
                         assert!(part.first.len() <= 50);
                     }
                     part.truncate(50);

@@ -13,8 +13,8 @@ use crate::inquiry::{Question, ask};
 use crate::members::{Names, member_of};
 
 /// The worst clients that are connected to this node, the worst first.
-pub async fn here(node: &Node, member: &Arc<Member>, lag: Lag, limit: usize) -> Vec<Connected> {
-    let survey = node.surveys().recent(member).await;
+pub async fn here(node: &Arc<Node>, member: &Arc<Member>, lag: Lag, limit: usize) -> Vec<Connected> {
+    let survey = node.prompt_survey(member).await;
     let broker = &member.broker;
     let worst = survey.worst(lag).iter().filter(|laggard| laggard.is_here).take(limit);
     let connections =
@@ -29,7 +29,7 @@ pub async fn page(node: &Arc<Node>, lag: Lag, limit: usize) -> Result<ClientPage
     let question = Question::Worst { lag, limit };
     let (answers, unanswered) =
         ask::<Vec<Connected>>(node, &member, names.0.keys().copied(), &question).await;
-    let survey = node.surveys().recent(&member).await;
+    let survey = node.prompt_survey(&member).await;
     let away = survey.worst(lag).iter().filter(|laggard| !laggard.is_here).take(limit);
     let away = away.map(|laggard| (laggard.client.to_string(), laggard.incarnation, None));
     let connected = answers.into_iter().flat_map(|(_, clients)| clients);

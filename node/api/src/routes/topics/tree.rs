@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Node;
-use state::{Span, State as Replica, Walked, walk_clients, walk_routes};
+use state::{CLIENT_SHARDS, Span, State as Replica, Walked, scan_clients, walk_routes};
 use util::env::{self, Instant};
 
 use crate::error::ApiError;
@@ -223,29 +223,31 @@ impl Filters {
     }
 }
 
+/// Returns whether there is room for more.
+fn add_filter(filters: &mut BTreeSet<String>, filter: &str) -> bool {
+    let bare = parse_share(filter).map_or(filter, |(_, bare)| bare);
+    if filters.len() < FILTERS_MAX && !filters.contains(bare) {
+        filters.insert(bare.to_owned());
+    }
+    filters.len() < FILTERS_MAX
+}
+
 /// Blocks for long.
 fn collect(broker: &Broker) -> BTreeSet<String> {
     let mut filters = BTreeSet::new();
-    let mut add = |filter: &str| {
-        let bare = parse_share(filter).map_or(filter, |(_, bare)| bare);
-        if !filters.contains(bare) {
-            filters.insert(bare.to_owned());
-        }
-        filters.len() < FILTERS_MAX
-    };
     let mut span = Span::after(None);
-    while let Walked::Paused(at) = walk_routes(|| broker.state(), &span, |_| true, |filter| add(filter)) {
+    while let Walked::Paused(at) =
+        walk_routes(|| broker.state(), &span, |_| true, |filter| add_filter(&mut filters, filter))
+    {
         span = Span::after(Some(at));
     }
-    span = Span::after(None);
-    let is_persistent = |client: &state::Listed<'_>| client.is_persistent();
-    while let Walked::Paused(at) = walk_clients(
-        || broker.state(),
-        &span,
-        is_persistent,
-        |client| client.subscriptions("").all(|subscription| add(&subscription.filter)),
-    ) {
-        span = Span::after(Some(at));
+    for shard in 0..CLIENT_SHARDS {
+        if filters.len() >= FILTERS_MAX {
+            break;
+        }
+        scan_clients(broker.state(), shard, |client| {
+            client.filters().all(|filter| add_filter(&mut filters, filter));
+        });
     }
     filters
 }
