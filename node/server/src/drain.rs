@@ -22,6 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// Pause between attempts to hand over leadership.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
+/// A step runs on the blocking pool above this many clients. Listing them, or closing a group at a high rate, would
+/// hold up heartbeats and lease renewals, which may share one thread with the drain.
+const INLINE_CLIENTS_MAX: usize = 1_000;
 
 /// The clients that are still to be disconnected.
 struct RemainingClients {
@@ -83,7 +86,12 @@ pub(super) async fn run(broker: Arc<Broker>, raft: raft::Node, mut stop: watch::
                 handed_over = Some(env::now());
                 hand_over(&broker, &raft).await;
             }
-            let pause = leaving.step(drain);
+            let pause;
+            (pause, leaving) = if broker.clients().len() > INLINE_CLIENTS_MAX {
+                env::blocking(move || (leaving.step(drain), leaving)).await
+            } else {
+                (leaving.step(drain), leaving)
+            };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 changed = drains.changed() => if changed.is_err() { return },
