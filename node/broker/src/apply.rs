@@ -197,7 +197,7 @@ impl Applier {
             local.is_current(node, epoch).then(|| local.clients.owner(client, incarnation))?
         };
         match effect {
-            Effect::NodeUp { node, epoch, .. } if node == local.me => {
+            Effect::NodeUp { node, epoch } if node == local.me => {
                 if epoch == local.epoch() {
                     broker.begin_epoch();
                 }
@@ -233,10 +233,10 @@ impl Applier {
             }
             Effect::Jobs(assignment) => {
                 if local.is_current(assignment.node, assignment.epoch) {
-                    broker.work_queues.assigned(assignment);
+                    broker.work_queues.assigned(*assignment);
                 }
             }
-            Effect::NodeUp { node, epoch, .. } => {
+            Effect::NodeUp { node, epoch } => {
                 local.forwarder.peer_up(node, epoch);
                 broker.index.write().crowds.forget(node);
                 // It tells the restarted node how much time it has missed.
@@ -270,7 +270,7 @@ impl Applier {
             Effect::Replay { client, node, epoch, incarnation, filter, replay } => {
                 if let Some(conn) = owner(&client, node, epoch, incarnation) {
                     let replay = replay.filter(|_| broker.acl.read_access(&conn).permits_filter(&filter));
-                    conn.retained().set_replay(&filter, replay);
+                    conn.retained().set_replay(&filter, replay.map(|replay| *replay));
                     retained::resume(local, &conn);
                 }
             }

@@ -6,7 +6,6 @@ use accounting::Owner;
 use mqtt::Message;
 use smallvec::SmallVec;
 
-use crate::cluster::nodes::NodeInfo;
 use crate::outcome::Conflict;
 use crate::subscription::Subscription;
 use crate::{
@@ -16,6 +15,8 @@ use crate::{
 
 /// Work outside the state that follows from a command. Every node computes every effect and carries out those
 /// that concern it.
+///
+/// Every publish has two, so large variants are boxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// `(node, epoch)` no longer owns `client` since `incarnation` was superseded: close with
@@ -39,7 +40,7 @@ pub enum Effect {
         epoch: Epoch,
         incarnation: Incarnation,
         filter: Box<str>,
-        replay: Option<Replay>,
+        replay: Option<Box<Replay>>,
     },
     /// The owner (`node`, `epoch`) of a clean session changes its subscriptions: only that node knows them.
     Presubscribe {
@@ -63,9 +64,9 @@ pub enum Effect {
     /// The node's epoch has ended.
     NodeDown { node: NodeId, epoch: Epoch },
     /// The node's epoch has begun.
-    NodeUp { node: NodeId, epoch: Epoch, info: NodeInfo },
+    NodeUp { node: NodeId, epoch: Epoch },
     /// Users, rules or bans have changed.
-    Settings(Change),
+    Settings(Box<Change>),
     /// The node begins to drain in this epoch, or (`None`) ends its drain.
     Drain { node: NodeId, epoch: Epoch, drain: Option<Drain> },
     /// All nodes were down; the clock has advanced by that time.
@@ -82,12 +83,14 @@ pub enum Effect {
     /// `client` has gained, changed or lost a subscription to a stream or a work queue, which its owner serves.
     Source { client: Arc<str>, node: NodeId, epoch: Epoch, incarnation: Incarnation, filter: Box<str> },
     /// Jobs for the workers on a node.
-    Jobs(Assignment),
+    Jobs(Box<Assignment>),
     /// A quota has refused `count` requests or messages. The origin counts them.
     OverQuota { refusal: QuotaRefusal, count: u64 },
     /// The state credit did not cover `count` items of the kind `what`. The origin counts them.
     OutOfMemory { owner: Owner, what: &'static str, count: u64 },
 }
+
+const _: () = assert!(size_of::<Effect>() <= 96);
 
 impl Effect {
     pub fn into_record(self) -> Option<Arc<Record>> {

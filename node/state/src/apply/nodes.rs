@@ -51,7 +51,7 @@ impl NodeHandler<'_> {
         self.node_down(node, None);
         let epoch_id = self.cluster.nodes.open(node, pack.epoch, info.clone());
         self.cluster.clock.wall_clocks.epoch_began(epoch_id, returns, self.cluster.clock.now_ms);
-        self.effects.push(Effect::NodeUp { node, epoch: pack.epoch, info: info.clone() });
+        self.effects.push(Effect::NodeUp { node, epoch: pack.epoch });
         Some(epoch_id)
     }
 

@@ -241,7 +241,7 @@ impl SubscriptionHandler<'_> {
                 epoch,
                 incarnation,
                 filter: filter.into(),
-                replay,
+                replay: replay.map(Box::new),
             });
         }
     }

@@ -424,7 +424,7 @@ impl State {
         if let Some(Change::SetTenant { .. } | Change::SetUserQuotas { .. }) = changed {
             cluster.settings.groups.retry_starved();
         }
-        cx.effects.extend(changed.map(Effect::Settings));
+        cx.effects.extend(changed.map(Box::new).map(Effect::Settings));
         if let Change::SetUserQuotas { user, quotas } = change {
             sessions.track_user(user, !quotas.is_unlimited());
         }
@@ -466,7 +466,7 @@ impl State {
         }
         cluster.settings.expire(clock_ms);
         if let Some(users) = cluster.settings.end_grace_periods(clock_ms) {
-            cx.effects.push(Effect::Settings(Change::RotateUsers { users, grace_ms: 0 }));
+            cx.effects.push(Effect::Settings(Box::new(Change::RotateUsers { users, grace_ms: 0 })));
         }
         cluster.advance_rebalance();
         if cluster.is_starved_retry_due(clock_ms) {

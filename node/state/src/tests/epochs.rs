@@ -37,11 +37,7 @@ fn node_up_with_a_higher_epoch_ends_the_older_one() {
     assert_eq!(rig.apply(&up(1, 0)), None, "the same epoch");
     assert_eq!(rig.apply(&up(5, 1)), None, "not its first pack");
     assert_eq!(rig.apply(&up(5, 0)), Some(vec![Outcome::Ok]));
-    let info = info();
-    assert_eq!(
-        rig.effects,
-        [Effect::NodeDown { node: 1, epoch: 1 }, Effect::NodeUp { node: 1, epoch: 5, info }]
-    );
+    assert_eq!(rig.effects, [Effect::NodeDown { node: 1, epoch: 1 }, Effect::NodeUp { node: 1, epoch: 5 }]);
     assert_eq!(rig.apply(&Pack { origin: 1, epoch: 1, seq: 1, commands: tick() }), None);
     assert_eq!(rig.apply(&up(4, 0)), None, "a lower epoch");
 }

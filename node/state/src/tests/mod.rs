@@ -310,7 +310,7 @@ impl Rig {
         let replay = |e: &Effect| match e {
             Effect::Replay { client, filter, replay: Some(replay), .. } => {
                 let mut replays = Replays::default();
-                replays.set(filter, Some(replay.clone()));
+                replays.set(filter, Some(*replay.clone()));
                 let given = resumed(&self.state, &mut replays, client);
                 let id = given.first().map_or(0, |r| r.2);
                 Some((client.to_string(), id, given.into_iter().map(|(topic, ..)| topic).collect()))

@@ -340,7 +340,7 @@ impl WorkQueue {
         for ((node, epoch), (leases, isolated)) in by_holder {
             let (name, total) = (Arc::clone(name), self.schedule.assigned((node, epoch)));
             let (feed, ids) = (self.feed, self.ids.clone());
-            effects.push(Effect::Jobs(Assignment {
+            effects.push(Effect::Jobs(Box::new(Assignment {
                 node,
                 epoch,
                 name,
@@ -350,7 +350,7 @@ impl WorkQueue {
                 ids,
                 total,
                 first_token: None,
-            }));
+            })));
         }
         count
     }
