@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// About what a record takes on disk besides its message.
 const RECORD_OVERHEAD: u64 = 32;
@@ -95,13 +96,31 @@ impl Target {
     }
 }
 
+/// Most records belong to one feed.
+type Targets = SmallVec<[Target; 1]>;
+
+mod as_sequence {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Target, Targets};
+
+    pub(super) fn serialize<S: Serializer>(targets: &[Target], to: S) -> Result<S::Ok, S::Error> {
+        targets.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Targets, D::Error> {
+        Vec::deserialize(from).map(Targets::from_vec)
+    }
+}
+
 /// A message in the store. There is one record however many feeds have it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub offset: Offset,
     /// The replicated clock when it was published.
     pub received_ms: u64,
-    pub targets: Vec<Target>,
+    #[serde(with = "as_sequence")]
+    pub targets: Targets,
     pub message: Arc<Message>,
     /// Only records of streams and work queues have one. The store encodes it after the other fields.
     #[serde(skip)]

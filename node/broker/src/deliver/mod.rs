@@ -107,6 +107,9 @@ impl Dispatcher {
 
     /// Delivers a message that went through the log to the subscribers found while it was applied.
     pub(crate) fn deliver_logged(&self, message: &Arc<Message>, matches: &Matches, online: &[AtQos0]) {
+        if matches.is_empty() && online.is_empty() {
+            return;
+        }
         let publication = message.borrow();
         Fanout::of(self, message, &publication).deliver_to_all(matches, online);
     }

@@ -36,7 +36,7 @@ fn store_of(offsets: impl Iterator<Item = u64>) -> Arc<MessageStore> {
             retain: false,
             expires_at_ms: 0,
         });
-        let targets = vec![Target { feed: FEED, at: Size { messages: offset, bytes: 0 } }];
+        let targets = [Target { feed: FEED, at: Size { messages: offset, bytes: 0 } }].into();
         store.append(Arc::new(Record { offset, received_ms: 0, targets, message, annotation: None }));
     }
     Arc::new(store)

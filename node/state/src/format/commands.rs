@@ -153,6 +153,19 @@ pub(super) mod raw {
     }
 }
 
+/// The usual encoding of an `Arc`, which serde would decode into a `Box` first.
+pub(super) mod shared {
+    use std::sync::Arc;
+
+    use serde::Deserialize;
+
+    pub(in crate::format) use super::put;
+
+    pub(crate) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> postcard::Result<Arc<T>> {
+        super::take(bytes).map(Arc::new)
+    }
+}
+
 /// The encoding of the command within [`Command::Authorized`].
 pub(super) mod nested {
     use super::WITH_FIELDS;

@@ -6,7 +6,7 @@
 
 use auth::User;
 
-use super::commands::{Row, commands, members, nested, put, raw, shape, take};
+use super::commands::{Row, commands, members, nested, put, raw, shape, shared, take};
 use super::fields::{FieldError, Fields, decode, fields, is_set};
 use super::snapshot::decode::PlainItem;
 use super::snapshot::items::{Globals, Meta, RetainedItem, WorkQueueItem};
@@ -45,7 +45,7 @@ commands! {
     };
     [8] since V0_1_FIRST: Unsubscribe { client, incarnation, filters };
     [9] since V0_1_FIRST: Publish(Publish {
-        message, exactly_once, or_refuse;
+        message as shared, exactly_once, or_refuse;
         1 => fence since V0_1_SECOND,
         2 => skipped since V0_1_THIRD,
         3 => user since V0_2,
