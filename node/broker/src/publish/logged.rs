@@ -14,6 +14,33 @@ use crate::lease::NO_QUORUM;
 use crate::log::{Proposal, Sponsor, Urgency};
 use crate::pacing::{Cost, Permit};
 
+/// What the acknowledgement of a publish needs of its message. The message itself is freed as soon as it is encoded, by the
+/// thread that has allocated it and still has it in its cache.
+struct Envelope {
+    topic: Box<str>,
+    qos: QoS,
+    retain: bool,
+}
+
+impl Envelope {
+    fn of(message: &Message) -> Self {
+        Self { topic: message.topic().into(), qos: message.qos, retain: message.retain }
+    }
+
+    /// The message without its content.
+    fn publication<'a>(&'a self, publisher: &'a Conn) -> Publication<'a> {
+        Publication {
+            topic: &self.topic,
+            payload: &[],
+            properties: &[],
+            qos: self.qos,
+            retain: self.retain,
+            expires_at_ms: 0,
+            publisher: publisher.client(),
+        }
+    }
+}
+
 impl Publisher {
     /// `None`: the turn of its ended connection has paid for it.
     #[inline]
@@ -70,7 +97,9 @@ impl Publisher {
                 };
                 (message, Command::Publish(publish))
             });
-        let is_sequenced = matches!(link, Some(LinkedPublish::Up { .. }));
+        let envelope = Envelope::of(&message);
+        // The order keys of a site's message may be anywhere in it.
+        let sequenced = matches!(link, Some(LinkedPublish::Up { .. })).then_some(message);
         let (this, publisher) = (self.clone(), conn.clone());
         let done = move |result: Result<Applied, Abandoned>| {
             drop(reserved);
@@ -81,11 +110,13 @@ impl Publisher {
                 order.log_ended(applied.at.index, bytes);
                 order.throttle_if(|| this.node.log.is_saturated());
             }
-            if is_sequenced && let Outcome::Refused(refusal) = &applied.outcome {
-                let scopes = this.node.state().order_scopes(&message);
+            if let Some(message) = &sequenced
+                && let Outcome::Refused(refusal) = &applied.outcome
+            {
+                let scopes = this.node.state().order_scopes(message);
                 site_holds::announce(&publisher, packet_id, scopes, refusal);
             }
-            this.applied(&publisher, &applied, ticket, &message);
+            this.applied(&publisher, &applied, ticket, &envelope.publication(&publisher));
             this.drain_held(&publisher);
         };
         // In the weaker modes `done` acknowledges a second time, which has no effect.
@@ -116,10 +147,10 @@ impl Publisher {
         conn: &Arc<Conn>,
         applied: &Applied,
         ticket: Option<AckTicket>,
-        message: &Message,
+        message: &Publication<'_>,
     ) {
         if let Outcome::Refused(refusal) = &applied.outcome {
-            return self.refuse_and_audit(conn, ticket, message.topic(), refusal.cause);
+            return self.refuse_and_audit(conn, ticket, message.topic, refusal.cause);
         }
         let Some(ticket) = ticket else { return };
         let reason = match applied.outcome {
@@ -144,13 +175,13 @@ impl Publisher {
 
     /// Whether a logged message has subscribers that do not get it from a queue. Also true if a persistent session
     /// matches by now: then the others are not searched. A flow counts as a subscriber.
-    pub(super) fn has_unqueued_subscribers(&self, message: &Message) -> bool {
-        if self.observers.tap_for(message.topic()).is_some() {
+    pub(super) fn has_unqueued_subscribers(&self, message: &Publication<'_>) -> bool {
+        if self.observers.tap_for(message.topic).is_some() {
             return true;
         }
         let found = self.node.state().routing().match_publish(
-            message.topic(),
-            message.publisher(),
+            message.topic,
+            message.publisher,
             message.qos,
             self.node.me,
         );

@@ -235,7 +235,7 @@ impl Publisher {
                 if published.reason.is_error() || published.delayed.is_some() {
                     return answer(Ok(published));
                 }
-                this.shared.when_published(applied.at.index, &message, move |epoch_is_current| {
+                this.shared.when_published(applied.at.index, &message.borrow(), move |epoch_is_current| {
                     answer(if epoch_is_current { Ok(published) } else { Err(Abandoned) });
                 });
             },
@@ -257,7 +257,7 @@ impl Publisher {
             Outcome::Published { matched, .. } => *matched,
             _ => 0,
         };
-        let matched = queued > 0 || self.has_unqueued_subscribers(message);
+        let matched = queued > 0 || self.has_unqueued_subscribers(&message.borrow());
         // A retained message is kept for later subscribers.
         let reason =
             if matched || message.retain { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers };

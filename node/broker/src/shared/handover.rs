@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::peer::forward::{Frame, PeerGone};
-use mqtt::{Message, QoS};
+use mqtt::{Message, Publication, QoS};
 use parking_lot::Mutex;
 use state::{Effect, LogIndex, NodeId};
 
@@ -128,11 +128,11 @@ impl SharedSubscriptions {
     pub(crate) fn when_published(
         self: &Arc<Self>,
         index: LogIndex,
-        message: &Message,
+        message: &Publication<'_>,
         done: impl FnOnce(bool) + Send + 'static,
     ) {
         let (this, retain) = (self.clone(), message.retain);
-        self.handovers.when_over(index, message.topic(), move |epoch_is_current| {
+        self.handovers.when_over(index, message.topic, move |epoch_is_current| {
             if !retain || !epoch_is_current {
                 return done(epoch_is_current);
             }
