@@ -62,6 +62,11 @@ impl Buffer {
         }
     }
 
+    /// In the order of their records. An address may come twice.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
+        self.records.iter().flat_map(|record| record.keys.addresses.iter().copied())
+    }
+
     /// Brings the index up to date.
     pub(crate) fn index(&mut self) -> &BufferIndex {
         while self.indexed < self.records.len() {
@@ -130,6 +135,7 @@ impl BufferIndex {
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Address> {
         self.by_address.keys().copied()
     }

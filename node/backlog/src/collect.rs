@@ -1,19 +1,21 @@
 //! Garbage collection. A record goes only when the replicated state has passed it and no longer refers to it.
 //!
-//! A pass scans the index once, and deletes the files that are all garbage. Its compactions follow in bounded steps.
+//! A pass updates the [liveness](crate::liveness) of the files, and deletes the files that are all garbage. Its compactions follow in bounded steps.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
-use state::{Address, FeedId, Needed, Record};
+use state::{Needed, Record};
 
 use crate::MessageStore;
 use crate::disk::FileId;
 use crate::format::{self, damaged};
-use crate::index::{BUCKET_LEN, FileInfo, Run};
+use crate::index::FileInfo;
+use crate::liveness::{FileUsage, Liveness, Snapshot, Tally, digest};
+use crate::range_set::ranges_of;
 use crate::sweep::Sweep;
 use crate::unwritten::{Keys, footprint, weight};
 use crate::usage::Charge;
@@ -88,38 +90,31 @@ pub(crate) struct Progress {
 struct Pass {
     needed: Needed,
     compaction: Compaction,
-    victims: VecDeque<FileUsage>,
+    victims: VecDeque<Victim>,
     /// The ids of its output. They are below those of later flushes, whose records must win.
     ids: Range<FileId>,
-    /// [`MessageStore::suspicions`] before the scan.
+    /// [`MessageStore::suspicions`] at its start.
     suspicions: u64,
     is_sweep_next: bool,
 }
 
-/// What the index says about a file.
-#[derive(Default)]
-struct FileUsage {
+/// A file that is to be rewritten, as of the start of the pass.
+struct Victim {
     file: FileId,
     info: FileInfo,
-    slots: u64,
-    live_slots: u64,
-    live_bytes: u64,
-    /// The sum of [`digest`] over the live slots. A compaction finds them by reading the file, and must agree.
-    digest: u64,
-    /// The frame and the feed of each needed record that has a newer copy.
-    superseded: Vec<(u32, FeedId)>,
-    /// The start and length of the live frames of a damaged file, which cannot be read sequentially.
-    frames: Vec<(u32, u32)>,
+    live: Tally,
 }
 
-impl FileUsage {
-    fn garbage_bytes(&self) -> u64 {
-        self.info.bytes.saturating_sub(self.live_bytes + format::FILE_HEADER.len() as u64)
+/// Records, each with the start of its frame.
+type Frames = Vec<(u32, Record)>;
+
+impl Victim {
+    fn is_live_part(&self, frames: &Frames) -> bool {
+        let slots =
+            frames.iter().flat_map(|(at, record)| record.targets.iter().map(|t| digest(t.address(), *at)));
+        slots.fold((0, 0u64), |(count, sum), digest| (count + 1, sum.wrapping_add(digest)))
+            == (self.live.slots, self.live.digest)
     }
-}
-
-fn digest(Address { feed, position }: Address, at: u32) -> u64 {
-    (feed.rotate_left(32) ^ position).wrapping_add(1).wrapping_mul(at.into())
 }
 
 impl MessageStore {
@@ -167,31 +162,26 @@ impl MessageStore {
             Needed::new(all.flat_map(Needed::ranges).cloned().collect(), needed.next_offset)
         });
         let needed = with_pinned.as_ref().unwrap_or(needed);
-        let (files, ids, mut live_bytes, index) = {
-            let mut next_file = self.writer.lock();
-            if !is_paused {
-                let is_needed = |keys: &Keys| keys.addresses.iter().any(|address| needed.contains(*address));
-                self.change_buffer(|buffer| {
-                    buffer.retain(|r| r.offset >= needed.next_offset || is_needed(r))
-                });
-            }
-            let files = self.files.lock().clone();
-            let ids = *next_file..*next_file + files.len() as u64;
-            *next_file = ids.end;
-            let buffered = self.buffer.lock().bytes();
-            (files, ids, buffered, self.disk.index_size())
-        };
+        if !is_paused {
+            let _no_flush = self.writer.lock();
+            let is_needed = |keys: &Keys| keys.addresses.iter().any(|address| needed.contains(*address));
+            self.change_buffer(|buffer| buffer.retain(|r| r.offset >= needed.next_offset || is_needed(r)));
+        }
+        let mut liveness = self.liveness.lock();
+        let Snapshot { ids, buffered_bytes, index } = self.update_liveness(&mut liveness, needed)?;
+        let mut live_bytes = buffered_bytes;
         let (mut slots, mut live_slots) = (0, 0);
         let (mut dead, mut sparse, mut small) = (Vec::new(), Vec::new(), Vec::new());
-        let is_condemned = |usage: &FileUsage| self.condemned.lock().contains(&usage.file);
-        for usage in self.scan_usage(files, needed)?.into_values() {
-            let info = usage.info;
+        let mut condemned = self.condemned.lock().clone();
+        for (&file, &FileUsage { info, live }) in &liveness.files {
+            let Some(live) = live else { continue };
             slots += info.slots;
             // The index may not list all that a damaged file holds.
-            let has_garbage = info.is_damaged || usage.live_slots < info.slots;
+            let has_garbage = info.is_damaged || live.slots < info.slots;
             let is_surveyed = info.max_offset < needed.next_offset || !info.is_indexed();
             if compaction == Compaction::Exhaustive && has_garbage && is_surveyed {
-                self.condemned.lock().insert(usage.file);
+                self.condemned.lock().insert(file);
+                condemned.insert(file);
             }
             if !info.is_indexed() {
                 // It cannot be read, so repair stores its records again. Counting both would make the budget drop others.
@@ -202,14 +192,17 @@ impl MessageStore {
                 (live_bytes, live_slots) = (live_bytes + info.bytes, live_slots + info.slots);
                 continue;
             }
-            (live_bytes, live_slots) = (live_bytes + usage.live_bytes, live_slots + usage.live_slots);
+            live_bytes += live.bytes;
+            live_slots += live.slots;
+            let garbage_bytes = info.bytes.saturating_sub(live.bytes + format::FILE_HEADER.len() as u64);
             let is_sparse =
-                usage.garbage_bytes() * if compaction == Compaction::Cheap { 2 } else { 20 } >= info.bytes;
+                garbage_bytes * if compaction == Compaction::Cheap { 2 } else { 20 } >= info.bytes;
+            let victim = Victim { file, info, live };
             match () {
                 () if is_paused || (info.is_damaged && keep_damaged) => {}
-                () if usage.live_slots == 0 => dead.push(usage),
-                () if is_sparse || info.is_damaged || is_condemned(&usage) => sparse.push(usage),
-                () if info.bytes < self.file_bytes / 8 => small.push(usage),
+                () if live.slots == 0 => dead.push(file),
+                () if is_sparse || info.is_damaged || condemned.contains(&file) => sparse.push(victim),
+                () if info.bytes < self.file_bytes / 8 => small.push(victim),
                 () => {}
             }
         }
@@ -217,16 +210,16 @@ impl MessageStore {
         live_bytes += (u128::from(index.table_bytes) * u128::from(live_slots)
             / u128::from(indexed_slots.max(1))) as u64;
         // The sparsest first. The classes are coarse and the sort is stable, so that neighbours stay together.
-        sparse.sort_by_key(|usage| usage.live_bytes * 8 / usage.info.bytes.max(1));
+        sparse.sort_by_key(|victim| victim.live.bytes * 8 / victim.info.bytes.max(1));
         if compaction == Compaction::Cheap {
             // While there is room, new garbage must not starve an erasure.
-            sparse.sort_by_cached_key(|usage| !is_condemned(usage));
+            sparse.sort_by_cached_key(|victim| !condemned.contains(&victim.file));
         }
         if small.len() >= SMALL_FILES_MAX {
             sparse.append(&mut small);
         }
         // First: deleting needs no free space.
-        self.delete_all(&dead, &mut progress.sweep)?;
+        self.delete_all(&dead, &mut liveness, &mut progress.sweep)?;
         let has_steps = !is_paused && (!sparse.is_empty() || self.is_sweep_due(&progress.sweep, compaction));
         progress.pass = has_steps.then(|| Pass {
             needed: needed.clone(),
@@ -249,6 +242,11 @@ impl MessageStore {
         let (_pacing, sweep) = (self.pace_writers(), &mut progress.sweep);
         if self.is_sweep_due(sweep, pass.compaction) && (pass.is_sweep_next || pass.victims.is_empty()) {
             let swept = self.sweep_step(sweep, &pass.needed, pass.ids.start);
+            if sweep.backlog().is_some() {
+                let mut liveness = self.liveness.lock();
+                liveness.stale_slots = sweep.backlog();
+                self.checkpoint(&mut liveness);
+            }
             // A full disk may fail it, and compactions make room.
             swept.or_else(|error| if pass.victims.is_empty() { Err(error) } else { Ok(()) })?;
         } else {
@@ -260,52 +258,37 @@ impl MessageStore {
         Ok(has_more)
     }
 
-    fn scan_usage(
-        &self,
-        files: BTreeMap<FileId, FileInfo>,
-        needed: &Needed,
-    ) -> io::Result<BTreeMap<FileId, FileUsage>> {
-        let unused = |(file, info)| (file, FileUsage { file, info, ..FileUsage::default() });
-        let mut usage: BTreeMap<_, _> = files.into_iter().map(unused).collect();
-        let scanned = self.index().for_each_bucket(|runs| {
-            add_bucket(&mut usage, runs, needed);
-            Ok(())
-        });
-        // A file must not be taken for garbage because the index has lost its entries.
-        let is_complete = usage.values().all(|usage| usage.slots == usage.info.slots);
-        self.check_index(
-            scanned.and_then(|()| is_complete.then_some(()).ok_or(damaged("the index is incomplete"))),
-        )?;
-        Ok(usage)
-    }
-
-    fn delete_all(&self, files: &[FileUsage], sweep: &mut Sweep) -> io::Result<()> {
-        files.iter().try_for_each(|usage| self.delete(usage.file).map(|()| sweep.add_stale(usage.slots)))
+    /// Also writes a checkpoint, if one is due or the deletion needs it.
+    fn delete_all(&self, files: &[FileId], liveness: &mut Liveness, sweep: &mut Sweep) -> io::Result<()> {
+        liveness.stale_slots = sweep.backlog();
+        if !files.is_empty() || liveness.is_checkpoint_due(0, self.file_bytes) {
+            self.checkpoint(liveness);
+        }
+        for file in files {
+            self.delete(*file)?;
+            sweep.add_stale(liveness.files.remove(file).map_or(0, |usage| usage.info.slots));
+        }
+        liveness.stale_slots = sweep.backlog();
+        Ok(())
     }
 
     /// Moves the live records of the next victims to a new file.
     fn compact(&self, pass: &mut Pass, sweep: &mut Sweep) -> io::Result<()> {
+        let mut liveness = self.liveness.lock();
         let (mut records, mut emptied, mut bytes, mut read) = (Vec::new(), Vec::new(), 0, 0);
         while bytes < self.file_bytes
             && read < STEP_FILES * self.file_bytes
-            && let Some(mut victim) = pass.victims.pop_front()
+            && let Some(victim) = pass.victims.pop_front()
         {
-            // Since the scan, the file may have been replaced, and a newer copy may have been damaged.
-            let is_unchanged = self.files.lock().get(&victim.file) == Some(&victim.info)
-                && (victim.superseded.is_empty()
-                    || self.suspicions.load(Ordering::SeqCst) == pass.suspicions);
-            if !is_unchanged {
+            // The file may have been replaced since the pass began.
+            if self.files.lock().get(&victim.file) != Some(&victim.info) {
                 continue;
             }
             read += victim.info.bytes;
-            match self.salvage(&mut victim, &pass.needed) {
-                Ok(salvaged) => {
-                    bytes += salvaged.iter().map(|record| weight(record)).sum::<u64>();
-                    records.extend(salvaged);
-                    emptied.push(victim);
-                }
-                // A file with a needed record that cannot be read stays until that is repaired.
-                Err(error) => self.note_damage(victim.file, &error),
+            if let Some(salvaged) = self.salvage(&victim, pass, &liveness)? {
+                bytes += salvaged.iter().map(|record| weight(record)).sum::<u64>();
+                records.extend(salvaged);
+                emptied.push(victim.file);
             }
         }
         if !records.is_empty() {
@@ -313,72 +296,73 @@ impl MessageStore {
             // `ids.start` stays: it divides deleted files from new ones.
             let file = pass.ids.next_back().filter(|file| !self.files.lock().contains_key(file));
             let file = file.ok_or_else(|| io::Error::other("a compaction has no free file id"))?;
-            self.write_file(file, &records, &mut self.writer.lock())?;
+            let written = self.write_file(file, &records, &mut self.writer.lock())?;
+            liveness.replace(&emptied, &written);
         }
-        self.delete_all(&emptied, sweep)
+        self.delete_all(&emptied, &mut liveness, sweep)
     }
 
-    /// The live records of a file, each with only the feeds that still need it.
-    fn salvage(&self, victim: &mut FileUsage, needed: &Needed) -> io::Result<Vec<Arc<Record>>> {
-        let bytes = self.disk.read(victim.file, 0, victim.info.bytes as usize)?;
-        victim.superseded.sort_unstable();
-        victim.frames.sort_unstable();
-        victim.frames.dedup();
-        let (mut records, mut slots, mut sum) = (Vec::new(), 0, 0u64);
-        let mut add = |at: u32, mut record: Record| {
-            record.targets.retain(|target| {
-                needed.contains(target.address())
-                    && victim.superseded.binary_search(&(at, target.feed)).is_err()
-            });
-            for target in &record.targets {
-                (slots, sum) = (slots + 1, sum.wrapping_add(digest(target.address(), at)));
+    /// The live records of a file, each with only the feeds that still need it. `None`: the file has to stay, as does any
+    /// with a needed record that cannot be read, until that is repaired.
+    fn salvage(
+        &self,
+        victim: &Victim,
+        pass: &Pass,
+        liveness: &Liveness,
+    ) -> io::Result<Option<Vec<Arc<Record>>>> {
+        let mut frames =
+            match self.read_needed(victim, &pass.needed, liveness.damaged_frames.get(&victim.file)) {
+                Ok(frames) => frames,
+                Err(error) => {
+                    self.note_damage(victim.file, &error);
+                    return Ok(None);
+                }
+            };
+        if !victim.is_live_part(&frames) {
+            // Some records have a newer copy, which may have been damaged since the pass began.
+            if self.suspicions.load(Ordering::SeqCst) != pass.suspicions {
+                return Ok(None);
             }
+            let addresses =
+                ranges_of(frames.iter().flat_map(|(_, record)| &record.targets).map(|t| t.address()));
+            let live = self.check_index(liveness.live_slots(self.index(), victim.file, &addresses))?;
+            frames.retain_mut(|(at, record)| {
+                record.targets.retain(|target| live.contains(&(*at, target.address())));
+                !record.targets.is_empty()
+            });
+            if !victim.is_live_part(&frames) {
+                self.note_damage(victim.file, &damaged("a record is misplaced"));
+                return Ok(None);
+            }
+        }
+        Ok(Some(frames.into_iter().map(|(_, record)| Arc::new(record)).collect()))
+    }
+
+    /// Reads the `needed` records of a file: from all its frames, or `only` from those with this start and length.
+    fn read_needed(
+        &self,
+        victim: &Victim,
+        needed: &Needed,
+        only: Option<&BTreeSet<(u32, u32)>>,
+    ) -> io::Result<Frames> {
+        let bytes = self.disk.read(victim.file, 0, victim.info.bytes as usize)?;
+        let mut frames = Frames::new();
+        let mut add = |at: u32, mut record: Record| {
+            record.targets.retain(|target| needed.contains(target.address()));
             if !record.targets.is_empty() {
-                records.push(Arc::new(record));
+                frames.push((at, record));
             }
         };
-        if victim.info.is_damaged {
-            for &(at, len) in &victim.frames {
-                add(
-                    at,
-                    format::decode(bytes.get(at as usize..at as usize + len as usize).unwrap_or_default())?,
-                );
+        if let Some(only) = only {
+            for &(at, len) in only {
+                let frame = bytes.get(at as usize..at as usize + len as usize).unwrap_or_default();
+                add(at, format::decode(frame)?);
             }
         } else {
             for (frame, record) in format::frames(&bytes) {
                 add(frame.start as u32, record?);
             }
         }
-        if (slots, sum) != (victim.live_slots, victim.digest) {
-            return Err(damaged("a record is misplaced"));
-        }
-        Ok(records)
-    }
-}
-
-/// Adds the slots of one bucket. Only the newest copy of a needed record is live.
-fn add_bucket(files: &mut BTreeMap<FileId, FileUsage>, runs: &[Run], needed: &Needed) {
-    let Some(Run { feed, bucket, .. }) = runs.first() else { return };
-    let first = bucket * BUCKET_LEN;
-    let bits =
-        |range: Range<u64>| (u128::MAX >> (BUCKET_LEN - (range.end - range.start))) << (range.start - first);
-    let wanted = needed.within(*feed, first..first + BUCKET_LEN).fold(0, |all, range| all | bits(range));
-    let mut seen = 0u128;
-    for run in runs.iter().rev() {
-        let Some(usage) = files.get_mut(&run.file) else { continue };
-        usage.slots += run.slots.len() as u64;
-        for slot in run.slots.iter().rev() {
-            let bit = wanted & (1 << (slot.position % 128));
-            if seen & bit != 0 {
-                usage.superseded.push((slot.at, run.feed));
-            } else if bit != 0 {
-                usage.live_slots += 1;
-                // Exact again after a compaction, which removes the feeds that no longer need the record.
-                usage.live_bytes += u64::from(slot.len.div_ceil(slot.sharers.max(1)));
-                usage.digest = usage.digest.wrapping_add(digest(run.address(slot), slot.at));
-                usage.frames.extend(usage.info.is_damaged.then_some((slot.at, slot.len)));
-            }
-            seen |= bit;
-        }
+        Ok(frames)
     }
 }

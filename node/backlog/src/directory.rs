@@ -87,6 +87,11 @@ impl Directory {
         self.dir.join("index")
     }
 
+    /// In the index's directory, so that whatever discards the index discards this too. fjall ignores it.
+    fn checkpoint_path(&self) -> PathBuf {
+        self.index_path().join("liveness")
+    }
+
     /// Exists while the index is opened or deleted. If the process dies of a damaged index, the next one rebuilds it.
     fn opening_marker(&self) -> PathBuf {
         self.dir.join("index.opening")
@@ -319,6 +324,20 @@ impl Disk for Directory {
         compacted.map_err(|error| to_io(error.into())).inspect_err(|error| self.note_failure(error))?;
         // fjall's own worker may have held the tables.
         Ok(database.active_compactions() > 0 || tree.current_version().id() != version)
+    }
+
+    fn read_checkpoint(&self) -> io::Result<Vec<u8>> {
+        fs::read(self.checkpoint_path())
+    }
+
+    fn write_checkpoint(&self, bytes: &[u8]) -> io::Result<()> {
+        let unfinished = self.dir.join("liveness").with_extension(UNFINISHED);
+        let write =
+            || fs::write(&unfinished, bytes).and_then(|()| fs::rename(&unfinished, self.checkpoint_path()));
+        // The inner result: this failure is no reason to reopen the index.
+        let written = self.with_index(true, |_| Ok(write()))?;
+        self.measured.lock().0 = None;
+        written.unwrap_or(Ok(())).inspect_err(|_| drop(fs::remove_file(&unfinished)))
     }
 
     fn reset_index(&self) -> io::Result<()> {

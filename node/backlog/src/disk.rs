@@ -100,7 +100,12 @@ pub(crate) trait Disk: Send + Sync {
         Ok(false)
     }
 
-    /// Empties the index, however damaged it is.
+    /// The content of the last [`Self::write_checkpoint`]. After a power loss it may be an earlier one, or torn.
+    fn read_checkpoint(&self) -> io::Result<Vec<u8>>;
+
+    fn write_checkpoint(&self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Empties the index, however damaged it is, and deletes the checkpoint.
     fn reset_index(&self) -> io::Result<()>;
 
     /// Why the index needs [`Self::reopen_index`], if it does.

@@ -142,7 +142,8 @@ impl MessageStore {
         self.check_headroom()?;
         let mut next_file = self.writer.lock();
         *next_file += 1;
-        self.write_file(*next_file - 1, &records, &mut next_file)?;
+        let written = self.write_file(*next_file - 1, &records, &mut next_file)?;
+        self.note_written(vec![written]);
         Ok(records.len() as u64)
     }
 }

@@ -11,6 +11,7 @@ use crate::MessageStore;
 use crate::disk::FileId;
 use crate::format::FILE_HEADER;
 use crate::index::{FileEntries, FileInfo};
+use crate::liveness::Written;
 use crate::store::is_damage;
 use crate::unwritten::Unwritten;
 use crate::usage::Charge;
@@ -75,11 +76,12 @@ impl MessageStore {
         let written = &batch[..files.len()];
         let indexing: Vec<_> =
             written.iter().map(|records| Charge::new(&self.usage.indexing, total_weight(records))).collect();
-        self.index_files(files, next_file)?;
+        let summaries = self.index_files(files, next_file)?;
         // File by file, because `apply` waits for this lock.
         for (records, _indexing) in written.iter().zip(indexing) {
             self.change_buffer(|buffer| buffer.remove_oldest(records.len()));
         }
+        self.note_written(summaries);
         Ok(written.iter().map(Vec::len).sum())
     }
 
@@ -89,14 +91,14 @@ impl MessageStore {
         file: FileId,
         records: &[Arc<Record>],
         next_file: &mut FileId,
-    ) -> io::Result<()> {
+    ) -> io::Result<Written> {
         let records = &Vec::from_iter(records.iter().cloned().map(Unwritten::shared))[..];
         let bytes = total_weight(records);
         let _memory = Charge::new(&self.usage.working, bytes + total_slots(records) as u64 * SLOT_MEMORY);
         let unfinished = Charge::new(&self.usage.unfinished, bytes);
         let files = self.create_files(std::iter::once((file, records)))?;
         drop(unfinished);
-        self.index_files(files, next_file)
+        Ok(self.index_files(files, next_file)?.remove(0))
     }
 
     /// Encodes one file at a time.
@@ -119,7 +121,12 @@ impl MessageStore {
         Ok(files)
     }
 
-    fn index_files(&self, files: Vec<(FileId, FileEntries)>, next_file: &mut FileId) -> io::Result<()> {
+    fn index_files(
+        &self,
+        mut files: Vec<(FileId, FileEntries)>,
+        next_file: &mut FileId,
+    ) -> io::Result<Vec<Written>> {
+        let summaries = files.iter_mut().map(|(file, entries)| Written::of(*file, entries)).collect();
         let lengths: Vec<_> = files.iter().map(|(file, entries)| (*file, entries.info.bytes)).collect();
         let indexed = self.index().insert(files, *next_file).or_else(|error| match is_damage(&error) {
             true => self.rebuild_index(next_file, &error).and_then(|()| {
@@ -135,7 +142,7 @@ impl MessageStore {
             }
         }
         self.measure_index();
-        self.check_write(indexed)
+        self.check_write(indexed).map(|()| summaries)
     }
 }
 

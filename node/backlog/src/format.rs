@@ -72,6 +72,20 @@ fn frame_len(bytes: &[u8]) -> Option<usize> {
 
 /// Decodes exactly one frame.
 pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
+    decode_body(checked_body(frame)?)
+}
+
+/// Verifies the checksums of consecutive frames, without the cost of decoding them.
+pub(crate) fn check_frames(mut frames: &[u8]) -> io::Result<()> {
+    while !frames.is_empty() {
+        let len = frame_len(frames).map_or(frames.len(), |len| len.min(frames.len()));
+        checked_body(&frames[..len])?;
+        frames = &frames[len..];
+    }
+    Ok(())
+}
+
+fn checked_body(frame: &[u8]) -> io::Result<&[u8]> {
     if frame_len(frame) != Some(frame.len()) {
         return Err(damaged("a stored message is truncated"));
     }
@@ -79,7 +93,7 @@ pub(crate) fn decode(frame: &[u8]) -> io::Result<Record> {
     if header[4..] != checksum([header[0], header[1], header[2], header[3]], body) {
         return Err(damaged("stored message checksum mismatch"));
     }
-    decode_body(body)
+    Ok(body)
 }
 
 pub(crate) fn decode_body(body: &[u8]) -> io::Result<Record> {

@@ -17,17 +17,17 @@ mod table;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use state::{Address, FeedId, Offset};
+use state::{Address, FeedId, FeedRange, Needed, Offset};
 
 pub(crate) use self::migrate::migrate;
-use self::page::Cell;
-pub(crate) use self::page::prune;
+pub(crate) use self::page::{Cell, prune};
 use self::table::{Merge, Row, Table};
 use crate::disk::{Change, Disk, FileId, Order};
 use crate::format::{self, FILE_HEADER, damaged};
@@ -128,6 +128,12 @@ impl FileEntries {
             self.info.slots += 1;
         }
     }
+
+    /// The slots in the order of the index, in which consecutive positions are neighbours.
+    pub(crate) fn sorted_slots(&mut self) -> impl Iterator<Item = (Address, Slot)> {
+        table::sort(&mut self.rows);
+        self.rows.iter().map(|row| (row.address, row.slot))
+    }
 }
 
 /// The tables of scattered files, which wait to share their pages. Readers must copy this before they scan the disk: a
@@ -224,29 +230,77 @@ impl Index<'_> {
     }
 
     /// Visits the runs of every bucket, oldest file first.
-    pub(crate) fn for_each_bucket(self, mut visit: impl FnMut(&[Run]) -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn for_each_bucket(self, visit: impl FnMut(&[Run])) -> io::Result<()> {
+        self.for_each_bucket_in([Cell::ALL], visit)
+    }
+
+    /// As [`Self::for_each_bucket`], but only in the cells that have any of `addresses`.
+    pub(crate) fn for_each_bucket_of(self, addresses: &Needed, visit: impl FnMut(&[Run])) -> io::Result<()> {
+        let cells_of = |FeedRange { feed, positions }: &FeedRange| {
+            let cell = |position| Cell::of(Address { feed: *feed, position });
+            cell(positions.start)..cell(positions.end - 1).next()
+        };
+        let mut cells: Vec<_> = addresses.ranges().iter().map(cells_of).collect();
+        cells.sort_unstable_by_key(|cells| cells.start);
+        cells.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            if touches {
+                kept.end = kept.end.max(next.end);
+            }
+            touches
+        });
+        self.for_each_bucket_in(cells, visit)
+    }
+
+    fn for_each_bucket_in(
+        self,
+        ranges: impl IntoIterator<Item = Range<Cell>>,
+        mut visit: impl FnMut(&[Run]),
+    ) -> io::Result<()> {
+        ranges.into_iter().try_for_each(|cells| {
+            let scanned = self.for_each_cell(cells, |_, runs| {
+                runs.chunk_by(|a, b| a.feed == b.feed).for_each(&mut visit);
+                ControlFlow::Continue(())
+            });
+            scanned.map(drop)
+        })
+    }
+
+    /// Visits the runs of each cell, by feed and then oldest file first.
+    pub(crate) fn for_each_cell(
+        self,
+        cells: Range<Cell>,
+        mut visit: impl FnMut(Cell, &[Run]) -> ControlFlow<()>,
+    ) -> io::Result<ControlFlow<()>> {
         let tables = self.deferred.lock().clone();
-        let (mut deferred, mut runs) = (Merge::new(&tables), Vec::new());
-        let mut pages = self.pages();
+        let mut deferred = Merge::new(&tables).starting_at(cells.start);
+        let mut runs = Vec::new();
+        let mut pages = self.pages(cells.clone());
         let mut next = pages.next().transpose()?;
-        while let Some(cell) = next.iter().map(|(cell, _)| *cell).chain(deferred.peek()).min() {
+        while let Some(cell) = next.iter().map(|(cell, _)| *cell).chain(deferred.peek()).min()
+            && cell < cells.end
+        {
             while let Some((_, page)) = next.take_if(|(of, _)| *of == cell) {
                 cell.read(&page, None, &mut runs)?;
                 next = pages.next().transpose()?;
             }
             deferred.take(cell, None, &mut runs);
             normalize(&mut runs);
-            runs.chunk_by(|a, b| a.feed == b.feed).try_for_each(&mut visit)?;
+            if visit(cell, &runs).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
             runs.clear();
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
-    fn pages(self) -> impl Iterator<Item = io::Result<(Cell, Vec<u8>)>> {
-        let (mut from, mut scanned) = (Some(vec![PAGE]), Vec::new().into_iter());
+    fn pages(self, cells: Range<Cell>) -> impl Iterator<Item = io::Result<(Cell, Vec<u8>)>> {
+        let mut from = Some(cells.start.key_prefix());
+        let end = cells.end.key_prefix();
+        let mut scanned = Vec::new().into_iter();
         std::iter::from_fn(move || {
             if scanned.len() == 0 {
-                let pairs = match self.disk.scan(&from.take()?, &[PAGE + 1], Order::Ascending, SCAN_PAGES) {
+                let pairs = match self.disk.scan(&from.take()?, &end, Order::Ascending, SCAN_PAGES) {
                     Ok(pairs) => pairs,
                     Err(error) => return Some(Err(error)),
                 };
@@ -276,6 +330,10 @@ fn add_pages(tables: &[Arc<Table>], changes: &mut Vec<Change>) -> io::Result<()>
 fn normalize(runs: &mut Vec<Run>) {
     runs.sort_by_key(|run| (run.feed, run.file));
     runs.dedup();
+}
+
+pub(crate) fn incomplete() -> io::Error {
+    damaged("the index is incomplete")
 }
 
 /// The least key above this one.

@@ -6,7 +6,8 @@
 //! unwritten one such record, encoded
 //! usage     disk and memory usage, and backpressure
 //! collect   deletes and compacts files;  sweep: does the same for the index
-//! verify    finds missing and damaged records
+//! liveness  how much of each file is live;  range_set: its sets of addresses
+//! verify    finds missing and damaged records;  scrub: reads everything, slowly
 //! recover   tracks I/O errors, and recovers from them
 //! export    records as bytes, for a peer or a backup
 //! format    message files;  index: where each record is
@@ -26,8 +27,11 @@ mod export;
 mod flush;
 mod format;
 mod index;
+mod liveness;
 mod memory;
+mod range_set;
 mod recover;
+mod scrub;
 mod store;
 mod sweep;
 #[cfg(test)]

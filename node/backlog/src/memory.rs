@@ -18,9 +18,12 @@ pub struct MemoryVolume(Arc<Mutex<Image>>);
 struct Image {
     files: BTreeMap<FileId, Vec<u8>>,
     index: BTreeMap<Vec<u8>, Vec<u8>>,
+    checkpoint: Option<Vec<u8>>,
     is_full: bool,
     #[cfg(test)]
     reads: Vec<usize>,
+    #[cfg(test)]
+    scans: Vec<(Vec<u8>, usize)>,
 }
 
 impl MemoryVolume {
@@ -39,6 +42,12 @@ impl MemoryVolume {
     #[cfg(test)]
     pub(crate) fn take_reads(&self) -> Vec<usize> {
         std::mem::take(&mut self.0.lock().reads)
+    }
+
+    /// The end key and the size of each scan of pages or topic entries since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_scans(&self) -> Vec<(Vec<u8>, usize)> {
+        std::mem::take(&mut self.0.lock().scans)
     }
 
     /// Changes a file behind the store's back.
@@ -99,9 +108,17 @@ impl Disk for MemoryVolume {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], order: Order, limit: usize) -> io::Result<Vec<Pair>> {
-        let image = self.0.lock();
-        let pairs = image.index.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        Ok(order.take(pairs.map(|(key, value)| (key.clone(), value.clone())), limit))
+        let pairs: Vec<Pair> = {
+            let image = self.0.lock();
+            let pairs = image.index.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            order.take(pairs.map(|(key, value)| (key.clone(), value.clone())), limit)
+        };
+        #[cfg(test)]
+        if to[0] > TOPIC {
+            let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
+            self.0.lock().scans.push((to.to_vec(), bytes));
+        }
+        Ok(pairs)
     }
 
     fn update(&self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> io::Result<()> {
@@ -126,8 +143,20 @@ impl Disk for MemoryVolume {
         if self.is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
+    fn read_checkpoint(&self) -> io::Result<Vec<u8>> {
+        self.0.lock().checkpoint.clone().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn write_checkpoint(&self, bytes: &[u8]) -> io::Result<()> {
+        self.check_writable(bytes.len())?;
+        self.0.lock().checkpoint = Some(bytes.to_vec());
+        Ok(())
+    }
+
     fn reset_index(&self) -> io::Result<()> {
-        self.0.lock().index.clear();
+        let mut image = self.0.lock();
+        image.index.clear();
+        image.checkpoint = None;
         Ok(())
     }
 }

@@ -90,6 +90,11 @@ impl MessageStore {
                 self.suspect();
             }
         }
+        if self.has_misses() {
+            let _maintenance = self.maintenance.lock();
+            // Damage prompts a check, and any other error is a fault of the index.
+            drop(self.check_misses());
+        }
         if had_fault && self.fault().is_none() {
             info!("the message store has recovered");
         }
@@ -168,6 +173,7 @@ impl MessageStore {
         if !has_more && (found.is_damaged || found.slots < known.slots) {
             return false;
         }
+        self.liveness.invalidate();
         // Even if it has the same size: it may be another node's file of this name. Leftover entries cause a rebuild.
         let inserted = self.check_index(self.index().insert(vec![(file, entries)], next_file));
         if self.check_write(inserted).is_err() {

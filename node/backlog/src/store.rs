@@ -17,8 +17,11 @@ use crate::directory::Directory;
 use crate::disk::{Disk, FileId};
 use crate::format::{self, damaged};
 use crate::index::{BUCKET_LEN, Deferred, FileInfo, Index, Slot, migrate};
+use crate::liveness::LivenessTracker;
 use crate::memory::MemoryVolume;
 use crate::recover::Faults;
+use crate::scrub::IndexScrub;
+use crate::sweep::Sweep;
 use crate::unwritten::Content;
 use crate::usage::{Backpressure, Usage};
 
@@ -43,6 +46,9 @@ pub struct MessageStore {
     /// Held by a collection and by a check: each compares the index with a copy of `files`, which the other changes.
     /// Taken before `writer`.
     pub(crate) maintenance: Mutex<Progress>,
+    pub(crate) liveness: LivenessTracker,
+    /// A sweep takes it too, because a scan could miss the pages that it moves. Taken before `writer`.
+    pub(crate) index_scrub: Mutex<Option<IndexScrub>>,
     pub(crate) faults: Mutex<Faults>,
     /// Whether the volume has space for new records.
     pub(crate) has_headroom: Box<dyn Fn() -> bool + Send + Sync>,
@@ -110,6 +116,8 @@ impl MessageStore {
             backpressure: Backpressure::default(),
             writer: Mutex::new(0),
             maintenance: Mutex::default(),
+            liveness: LivenessTracker::default(),
+            index_scrub: Mutex::default(),
             faults: Mutex::default(),
             has_headroom: Box::new(|| true),
             pins: Mutex::default(),
@@ -124,14 +132,17 @@ impl MessageStore {
 
     pub(crate) fn load(self) -> io::Result<Self> {
         let migrated = migrate(self.index());
-        if matches!(migrated, Ok(true)) {
-            self.maintenance.lock().sweep.note_tombstones();
-        }
+        let has_tombstones = matches!(migrated, Ok(true));
         let mut next_file = self.writer.lock();
         if let Err(error) = migrated.and_then(|_| self.load_files(&mut next_file)) {
             self.rebuild_index(&mut next_file, &error)?;
         }
         drop(next_file);
+        let mut sweep = self.restore_liveness().map_or_else(Sweep::default, Sweep::with_stale);
+        if has_tombstones {
+            sweep.note_tombstones();
+        }
+        self.maintenance.lock().sweep = sweep;
         self.disk.tidy_index();
         self.measure_index();
         Ok(self)
@@ -164,6 +175,7 @@ impl MessageStore {
     pub(crate) fn rebuild_index(&self, next_file: &mut FileId, why: &io::Error) -> io::Result<()> {
         warn!(error = %why, "rebuilding the message store index from its files");
         self.is_index_damaged.store(true, Ordering::Relaxed);
+        self.liveness.invalidate();
         self.suspect();
         self.check_write(self.disk.reset_index())?;
         self.deferred.lock().clear();
@@ -229,6 +241,7 @@ impl MessageStore {
         let next_file = self.writer.lock();
         // If it fails, the next start reads their files instead.
         drop(self.index().write_deferred(*next_file));
+        self.close_liveness();
         self.disk.close();
     }
 
@@ -283,7 +296,10 @@ impl MessageStore {
             }
         }
         let copy_at = |position: u64| newest[(position % BUCKET_LEN) as usize];
-        let Some((file, first)) = copy_at(address.position) else { return Err(not_found()) };
+        let Some((file, first)) = copy_at(address.position) else {
+            self.liveness.note_miss(address);
+            return Err(not_found());
+        };
         let (mut extents, mut bytes) = (vec![(file, vec![(address, first)])], u64::from(first.len));
         let mut end = first.at + first.len;
         for position in later.take_while(|position| position / BUCKET_LEN == address.position / BUCKET_LEN) {

@@ -24,7 +24,7 @@ pub(crate) struct Sweep {
     stale: u64,
 }
 
-/// An earlier process may have left any number of stale entries.
+/// Without a checkpoint, an earlier process may have left any number of stale entries.
 impl Default for Sweep {
     fn default() -> Self {
         Self { cursor: Some(vec![FILE]), is_compacting: false, sweeping: 0, stale: 0 }
@@ -32,6 +32,15 @@ impl Default for Sweep {
 }
 
 impl Sweep {
+    pub(crate) fn with_stale(slots: u64) -> Self {
+        Self { cursor: None, stale: slots, ..Self::default() }
+    }
+
+    /// The input of [`Self::with_stale`] after a restart. `None`: a sweep is in progress, and would have to begin again.
+    pub(crate) fn backlog(&self) -> Option<u64> {
+        (self.cursor.is_none() && !self.is_compacting).then_some(self.stale)
+    }
+
     pub(crate) fn add_stale(&mut self, slots: u64) {
         self.stale += slots;
     }
@@ -73,7 +82,10 @@ impl MessageStore {
             cursor = self.check_index(self.find_stale(&from, needed, files_end, &mut step))?;
         }
         let has_removed = !step.changes.is_empty();
-        self.index().update(step.changes)?;
+        {
+            let _no_scrub = self.index_scrub.lock();
+            self.index().update(step.changes)?;
+        }
         sweep.cursor = cursor;
         sweep.is_compacting |= has_removed;
         if sweep.cursor.is_none() {

@@ -30,6 +30,8 @@ pub(crate) struct Usage {
     pub buffer_memory: AtomicU64,
     /// The index's cache and tables, and the file table.
     pub table_memory: AtomicU64,
+    /// The memory of [`Liveness`](crate::liveness::Liveness), as of its last checkpoint.
+    pub liveness_memory: AtomicU64,
     /// The memory of flushes and compactions.
     pub working: AtomicU64,
 }
@@ -89,7 +91,8 @@ impl MessageStore {
 
     /// The rest of the store's memory.
     pub fn working_memory(&self) -> u64 {
-        self.usage.table_memory.load(Relaxed) + self.usage.working.load(Relaxed)
+        let Usage { table_memory, liveness_memory, working, .. } = &self.usage;
+        table_memory.load(Relaxed) + liveness_memory.load(Relaxed) + working.load(Relaxed)
     }
 
     /// The one method here that blocks.

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use state::{Address, FeedRange, Needed};
+use state::Needed;
 
 use crate::MessageStore;
 use crate::disk::FileId;
-use crate::format::{self, FILE_HEADER, damaged};
-use crate::index::{BUCKET_LEN, FileInfo, Run};
-use crate::usage::Charge;
+use crate::format::damaged;
+use crate::index::{FileInfo, Run, incomplete};
+use crate::range_set::{RangeBuilder, ranges_of};
 
 /// The result of [`MessageStore::probe`].
 #[derive(Clone, Debug)]
@@ -24,32 +23,28 @@ pub struct Probe {
 /// Collects the wanted records that can be read.
 struct Present<'a> {
     store: &'a MessageStore,
-    wanted: &'a Needed,
+    /// Without those in the write buffer.
+    wanted: Needed,
     files: BTreeMap<FileId, FileInfo>,
-    ranges: Vec<FeedRange>,
+    found: RangeBuilder,
 }
 
 impl<'a> Present<'a> {
-    /// Begins with the write buffer.
-    fn new(store: &'a MessageStore, wanted: &'a Needed) -> Self {
+    fn new(store: &'a MessageStore, wanted: &Needed) -> Self {
         // The buffer before the files: records move only that way.
         let (buffered, files) = {
             let _no_flush = store.writer.lock();
-            (store.buffer.lock().index().addresses().collect::<Vec<_>>(), store.files.lock().clone())
+            (store.buffer.lock().addresses().collect::<Vec<_>>(), store.files.lock().clone())
         };
-        let mut this = Self { store, wanted, files, ranges: Vec::new() };
-        buffered
-            .into_iter()
-            .filter(|address| wanted.contains(*address))
-            .for_each(|address| this.add(address));
-        this
+        Self { store, wanted: wanted.without(&ranges_of(buffered)), files, found: RangeBuilder::default() }
     }
 
-    fn add(&mut self, Address { feed, position }: Address) {
-        match self.ranges.last_mut() {
-            Some(last) if last.feed == feed && last.positions.end == position => last.positions.end += 1,
-            _ => self.ranges.push(FeedRange { feed, positions: position..position + 1 }),
-        }
+    /// Visits only the part of the index that may have wanted records.
+    fn look_up(&mut self) -> io::Result<()> {
+        let store = self.store;
+        store.check_index(
+            store.index().for_each_bucket_of(&self.wanted.clone(), |runs| _ = self.add_bucket(runs)),
+        )
     }
 
     /// Returns how many slots of known files the bucket has.
@@ -63,14 +58,14 @@ impl<'a> Present<'a> {
         for (address, (file, info, slot)) in newest {
             let is_readable = || !info.is_damaged || self.store.read_slots(file, &[(address, slot)]).is_ok();
             if self.wanted.contains(address) && is_readable() {
-                self.add(address);
+                self.found.add(address);
             }
         }
         slots
     }
 
     fn into_missing(self) -> Needed {
-        self.wanted.without(&Needed::new(self.ranges, 0))
+        self.wanted.without(&self.found.finish())
     }
 }
 
@@ -98,7 +93,7 @@ impl MessageStore {
     }
 
     /// The `needed` records that are absent, or unreadable in a file that is known to be damaged. First picks up files
-    /// that were fixed or put back, and rebuilds the index if that is damaged.
+    /// that were fixed or put back, and rebuilds the index if that is known to be damaged.
     ///
     /// # Errors
     /// I/O errors.
@@ -106,7 +101,7 @@ impl MessageStore {
         let _maintenance = self.maintenance.lock();
         self.rescan()?;
         let suspicions = self.suspicions.load(Ordering::SeqCst);
-        let missing = match self.check_all(needed) {
+        let missing = match self.check(needed) {
             Ok(missing) if !self.is_index_damaged.load(Ordering::Relaxed) => missing,
             Err(error) if !self.is_index_damaged.load(Ordering::Relaxed) => return Err(error),
             failed => {
@@ -119,17 +114,28 @@ impl MessageStore {
         Ok(missing)
     }
 
+    fn check(&self, needed: &Needed) -> io::Result<Needed> {
+        self.check_misses()?;
+        match self.unaccounted(needed) {
+            Some(unaccounted) => self.look_up(&unaccounted),
+            None => self.check_all(needed),
+        }
+    }
+
+    /// The `wanted` records that neither the write buffer nor the index has. The caller holds [`Self::maintenance`].
+    pub(crate) fn look_up(&self, wanted: &Needed) -> io::Result<Needed> {
+        let mut present = Present::new(self, wanted);
+        present.look_up()?;
+        Ok(present.into_missing())
+    }
+
     /// Scans the whole index, which also shows whether that is complete.
     fn check_all(&self, needed: &Needed) -> io::Result<Needed> {
         let (mut present, mut slots) = (Present::new(self, needed), 0);
-        let scanned = self.index().for_each_bucket(|runs| {
-            slots += present.add_bucket(runs);
-            Ok(())
-        });
-        let is_complete = slots == present.files.values().map(|info| info.slots).sum::<u64>();
-        self.check_index(
-            scanned.and_then(|()| is_complete.then_some(()).ok_or(damaged("the index is incomplete"))),
-        )?;
+        self.check_index(self.index().for_each_bucket(|runs| slots += present.add_bucket(runs)))?;
+        if slots != present.files.values().map(|info| info.slots).sum::<u64>() {
+            return self.check_index(Err(incomplete()));
+        }
         Ok(present.into_missing())
     }
 
@@ -143,7 +149,8 @@ impl MessageStore {
             self.suspect();
         }
         let mut present = Present::new(self, wanted);
-        let doubt = match rescanned.and_then(|_| self.probe_index(&mut present)) {
+        let doubt = match rescanned.and_then(|_| self.check_indexed(wanted)).and_then(|()| present.look_up())
+        {
             Err(error) => Some(format!("cannot read the message store: {error}")),
             Ok(()) if self.is_index_damaged.load(Ordering::Relaxed) => {
                 Some("the message store index is being rebuilt".to_owned())
@@ -157,37 +164,5 @@ impl MessageStore {
             }
         };
         Probe { missing: present.into_missing(), doubt }
-    }
-
-    fn probe_index(&self, present: &mut Present<'_>) -> io::Result<()> {
-        let mut done = None;
-        for FeedRange { feed, positions } in present.wanted.ranges() {
-            let mut next = Some(positions.start);
-            while let Some(position) = next.filter(|position| *position < positions.end) {
-                let (address, bucket) = (Address { feed: *feed, position }, (*feed, position / BUCKET_LEN));
-                if done.replace(bucket) != Some(bucket) {
-                    present.add_bucket(&self.check_index(self.index().bucket(address))?);
-                }
-                next = self.check_index(self.index().next_bucket(address))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks every checksum of the file that follows `after`, and returns its id. `None`: there is no such file.
-    pub fn scrub(&self, after: Option<FileId>) -> Option<FileId> {
-        let later = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (file, info) = self.files.lock().range(later).next().map(|(file, info)| (*file, *info))?;
-        let _memory = Charge::new(&self.usage.working, info.bytes);
-        let checked = self.disk.read(file, 0, info.bytes as usize).and_then(|bytes| {
-            if bytes.len() as u64 != info.bytes || !bytes.starts_with(&FILE_HEADER) {
-                return Err(damaged("its length or its header has changed"));
-            }
-            format::frames(&bytes).try_for_each(|(_, record)| record.map(drop))
-        });
-        if let Err(error) = checked {
-            self.note_damage(file, &error);
-        }
-        Some(file)
     }
 }

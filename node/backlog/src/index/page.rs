@@ -6,6 +6,7 @@
 //! ```
 
 use std::io;
+use std::ops::Range;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,6 +29,8 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
+    pub(crate) const ALL: Range<Self> = Self { group: 0, bucket: 0 }..Self { group: u64::MAX, bucket: 0 };
+
     pub(super) fn of(Address { feed, position }: Address) -> Self {
         Self { group: feed / GROUP_LEN, bucket: position / BUCKET_LEN }
     }
@@ -36,7 +39,7 @@ impl Cell {
         parts(key).map(|[group, bucket, _]| Self { group, bucket })
     }
 
-    pub(super) fn next(self) -> Self {
+    pub(crate) fn next(self) -> Self {
         Self { bucket: self.bucket + 1, ..self }
     }
 

@@ -21,6 +21,10 @@ impl Row {
     }
 }
 
+pub(super) fn sort(rows: &mut [Row]) {
+    rows.sort_by_key(|row| (row.cell(), row.address.feed));
+}
+
 pub(crate) struct Table {
     pub file: FileId,
     pub info: FileInfo,
@@ -30,7 +34,7 @@ pub(crate) struct Table {
 
 impl Table {
     pub(super) fn new(file: FileId, info: FileInfo, mut rows: Vec<Row>) -> Self {
-        rows.sort_by_key(|row| (row.cell(), row.address.feed));
+        sort(&mut rows);
         Self { file, info, rows: rows.into() }
     }
 

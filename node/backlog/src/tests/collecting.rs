@@ -63,6 +63,7 @@ proptest! {
                     volume.lose_index(|| seen.next().is_some_and(|n| n % nth == 0));
                     // Before anything has noticed.
                     drop(store.collect_all(&surveyed, Compaction::Thorough, false));
+                    scrub(&store);
                 }
                 Act::Restart(replayed) => {
                     store = in_memory(&volume);

@@ -43,6 +43,7 @@ fn with_records(offsets: Range<u64>) -> TempDir {
 /// The store has these records, and can be written and collected.
 fn assert_works(dir: &Path, offsets: Range<u64>) {
     let store = in_directory(dir);
+    scrub(&store);
     assert_complete(&store, &needed(offsets.clone()));
     write(&store, offsets.end..offsets.end + 1);
     let all = needed(offsets.start..offsets.end + 1);

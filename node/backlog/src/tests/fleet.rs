@@ -72,7 +72,6 @@ fn an_index_with_a_key_per_run_is_converted_without_reading_a_message() {
             changes
                 .push((key(2, &[run.feed, run.bucket, run.file]), postcard::to_stdvec(&run.slots[..]).ok()));
         }
-        Ok(())
     };
     store.index().for_each_bucket(add_old_keys).expect("an index");
     store.index().update(changes).expect("an update");

@@ -7,6 +7,7 @@ mod reading;
 mod recovering;
 mod repairing;
 mod topics;
+mod upkeep;
 mod usage;
 
 use std::ops::Range;
@@ -82,6 +83,10 @@ fn in_memory(volume: &MemoryVolume) -> Arc<MessageStore> {
 fn in_directory(dir: &Path) -> Arc<MessageStore> {
     let disk = Box::new(Directory::open(dir).expect("a directory"));
     Arc::new(MessageStore::new(disk, FILE_BYTES).load().expect("a store"))
+}
+
+fn scrub(store: &MessageStore) {
+    std::iter::successors(store.scrub(None), |file| store.scrub(Some(*file))).for_each(drop);
 }
 
 fn read_all(

@@ -79,6 +79,14 @@ impl Disk for Flaky {
         self.call()?.update(changes)
     }
 
+    fn read_checkpoint(&self) -> io::Result<Vec<u8>> {
+        self.call()?.read_checkpoint()
+    }
+
+    fn write_checkpoint(&self, bytes: &[u8]) -> io::Result<()> {
+        self.call()?.write_checkpoint(bytes)
+    }
+
     fn reset_index(&self) -> io::Result<()> {
         self.call()?.reset_index()
     }
@@ -259,6 +267,17 @@ fn the_last_free_space_is_left_to_compaction() {
     has_headroom.store(true, Ordering::Relaxed);
     store.recover();
     assert_eq!(store.fault(), None);
+}
+
+#[test]
+fn a_checkpoint_does_not_take_the_last_free_space() {
+    let Flaky(volume, _) = with_records(0..150);
+    let before = volume.read_checkpoint().expect("a checkpoint");
+    let store = MessageStore::in_memory(&volume, FILE_BYTES).expect("a store").with_headroom(|| false);
+    store.collect_all(&needed(140..150), Compaction::Cheap, false).expect("a collection");
+    assert!(!volume.files().contains(&0));
+    assert_eq!(volume.read_checkpoint().expect("a checkpoint"), before);
+    assert_complete(&in_memory(&volume), &needed(140..150));
 }
 
 /// A directory in the place of a future table fails the write that creates it, in the worker or in an ingestion.

@@ -3,10 +3,6 @@
 use super::*;
 use crate::disk::Disk as _;
 
-fn scrub(store: &MessageStore) {
-    std::iter::successors(store.scrub(None), |file| store.scrub(Some(*file))).for_each(drop);
-}
-
 fn repair(store: &MessageStore, peer: &Arc<MessageStore>, needed: &Needed) {
     for batch in Export::available(peer.clone(), store.missing(needed).expect("an index")) {
         store.import(&batch.expect("a batch")).expect("an import");

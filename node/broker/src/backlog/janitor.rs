@@ -35,7 +35,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The scrub reads one file in this time, and all of them once in `SCRUB_CYCLE`.
 const SCRUB_STEP: Duration = Duration::from_secs(1);
 const SCRUB_CYCLE: Duration = Duration::from_secs(6 * 3600);
-/// The least pause while records are lost: each round scans the index once for every peer.
+/// The least pause while records are lost: each round may scan the index once for every peer.
 const LOST_RETRY: Duration = Duration::from_secs(2);
 /// How often a failing repair is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
