@@ -26,6 +26,7 @@ mod results;
 mod serial;
 mod sockets;
 mod streams;
+mod upkeep;
 mod usage;
 mod workloads;
 
@@ -76,6 +77,8 @@ enum Scenario {
     Rebalance(rebalance::Args),
     /// A backlog of ten million messages, and fan-out to a million offline sessions.
     Backlog(backlog::Args),
+    /// Idle CPU, restart time and memory of a node with one million and with 100 million stored messages.
+    Upkeep(upkeep::Args),
     /// Live readers of a stream; one topic's history and a full replay in a stream of five million messages.
     Streams(streams::Args),
     /// Jobs per second from a work queue, by the number of workers, their prefetch, and per-key ordering (1 minute).
@@ -191,6 +194,7 @@ fn run(scenario: Scenario) -> Failures {
         Scenario::ColdStart(args) => return cold_start::run(&args),
         Scenario::Rebalance(args) => return rebalance::run(&args),
         Scenario::Backlog(args) => return backlog::run(&args),
+        Scenario::Upkeep(args) => return upkeep::run(&args),
         Scenario::Streams(args) => return streams::run(&args),
         Scenario::Queues(args) => return queues::run(&args),
         Scenario::Isolation(args) => return isolation::run(&args),

@@ -112,7 +112,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     stdout(Command::new("sync").arg("--file-system").arg(to)).map(drop)
 }
 
-fn force_snapshot(cluster: &Cluster) -> io::Result<()> {
+pub fn force_snapshot(cluster: &Cluster) -> io::Result<()> {
     let written = || metric(cluster, 1, "rookery_snapshots_written_total");
     let (before, mut publisher) = (written(), Publisher::new(&cluster.mqtt_all()));
     while metric(cluster, 1, "rookery_snapshot_writing") == 0.0 && written() == before {
