@@ -1,4 +1,4 @@
-//! The header of a segment. The newest one describes the whole archive, so one create-only write changes it atomically.
+//! The whole archive as of one segment. The newest segment determines it, so one create-only write changes it atomically.
 //!
 //! Times are the cluster's date, in milliseconds since the Unix epoch. They can go back when its clock is stepped, so
 //! only numbers order segments.
@@ -14,7 +14,7 @@ use crate::timeline::{SKEW_MAX_MS, Timeline};
 const REQUEST_BYTES: u64 = 32 << 10;
 /// A log shorter than this replays in seconds.
 const REPLAY_BYTES_MIN: u64 = 256 << 20;
-/// Bounds the catalog, which every segment repeats.
+/// Bounds the catalog, which every checkpoint repeats.
 const BASES_PER_RETENTION_MAX: u64 = 64;
 /// A date that is less ahead than this is soon overtaken, and not worth a new base.
 const FUTURE_MS: u64 = 60_000;
@@ -47,7 +47,7 @@ pub struct Head {
     pub clock_offset_ms: i64,
     #[serde(default)]
     pub timeline: Timeline,
-    /// Of all segments so far.
+    /// The size of all segments so far. Release 0.3 counted only their entries.
     pub log_bytes: u64,
     /// The last request to delete the history.
     pub reset_ms: u64,
@@ -200,7 +200,7 @@ impl Head {
         runs.map(period).collect()
     }
 
-    /// The approximate size of the archive.
+    /// The size of the listed bases, and of the segments from the oldest base on.
     pub fn bytes(&self) -> u64 {
         let log_bytes = self.log_bytes - self.bases.first().map_or(0, |base| base.log_bytes);
         log_bytes + self.bases.iter().map(|base| base.bytes).sum::<u64>()

@@ -15,7 +15,7 @@ use crate::{Error, Result};
 const MAGIC: &[u8; 8] = b"RKRYARC\x01";
 const SALT_AT: usize = 16;
 const BODY_AT: usize = 48;
-const TRAILER_LEN: usize = 20;
+const CHECKSUM_LEN: usize = 4;
 
 /// The default does not encrypt, and has a key ID and salts of zeros.
 #[derive(Clone, Default)]
@@ -40,9 +40,14 @@ impl Envelope {
         Ok((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
     }
 
+    /// The size of an object minus that of its body.
+    pub fn overhead_bytes(&self) -> usize {
+        BODY_AT + self.secret.as_ref().map_or(0, |_| AES_256_GCM.tag_len()) + CHECKSUM_LEN
+    }
+
     /// `write` appends a body of about `len` bytes.
     pub fn seal(&self, name: &str, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<Bytes> {
-        let mut object = Vec::with_capacity(BODY_AT + len + TRAILER_LEN);
+        let mut object = Vec::with_capacity(len + self.overhead_bytes());
         object.extend(MAGIC.iter().chain(&self.key_id));
         object.resize(BODY_AT, 0);
         write(&mut object);
@@ -86,7 +91,7 @@ impl Envelope {
     }
 }
 
-fn checksum(name: &str, bytes: &[u8]) -> [u8; 4] {
+fn checksum(name: &str, bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
     crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), bytes).to_le_bytes()
 }
 

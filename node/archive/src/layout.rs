@@ -1,24 +1,24 @@
 //! Segments and bases as objects.
 //!
 //! ```text
-//! log/<number / 1000>/<number>      frames of length u32 │ bytes: the header as JSON, then Raft log entries
+//! log/<number / 1000>/<number>      a segment
 //! base/<first segment>-<id>/<part>  a backup file, in parts
 //! probe, writer, rival              empty
 //! ```
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{BadSetting, read_secret};
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use config::{ArchiveConfig, ArchiveUrl};
 use util::env;
 
-use crate::envelope::{Envelope, damaged};
+use crate::envelope::Envelope;
+use crate::segment::Catalog;
 use crate::store::Store;
-use crate::{Base, Error, Head, MemoryStore, Result};
+use crate::{Appender, Base, Error, Head, MemoryStore, Result};
 
 /// The size of a full segment, and of the largest part. It bounds the memory of uploads and restores.
 pub const OBJECT_BYTES: usize = 8 << 20;
@@ -27,17 +27,12 @@ pub(crate) const FOLDER_SEGMENTS: u64 = 1_000;
 const KEY_BYTES_MIN: usize = 32;
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Segment {
-    pub head: Head,
-    pub entries: Vec<Bytes>,
-}
-
 /// The end of the archive.
 #[derive(Clone, Debug, Default)]
 pub struct Tip {
     /// Of the newest segment; 0: there is none.
     pub number: u64,
-    /// Of the newest segment that is intact.
+    /// Of the newest segment that is intact and has an intact catalog.
     pub head: Head,
 }
 
@@ -121,7 +116,7 @@ impl Archive {
         env::blocking(move || envelope.open(&name, object)).await.map(Some)
     }
 
-    async fn create(
+    pub(crate) async fn create(
         &self,
         name: String,
         len: usize,
@@ -132,38 +127,12 @@ impl Archive {
         self.store.create(&name, object).await
     }
 
-    /// Returns false if that number is taken.
-    pub async fn append(&self, head: &Head, mut frames: Vec<Bytes>) -> Result<bool> {
-        frames.insert(0, serde_json::to_vec(head).map_err(io::Error::from)?.into());
-        let len = frames.iter().map(|frame| size_of::<u32>() + frame.len()).sum();
-        let write = |to: &mut Vec<u8>| {
-            for frame in frames {
-                to.extend((frame.len() as u32).to_le_bytes());
-                to.extend_from_slice(&frame);
-            }
-        };
-        self.create(segment_name(head.number), len, write).await
-    }
-
-    /// `None`: it does not exist, or not yet.
-    pub async fn try_segment(&self, number: u64) -> Result<Option<Segment>> {
-        let name = segment_name(number);
-        let Some(mut body) = self.read(&name).await? else { return Ok(None) };
-        let mut frames = std::iter::from_fn(|| {
-            let len = body.try_get_u32_le().ok()? as usize;
-            (len <= body.len()).then(|| body.split_to(len))
-        });
-        let head = frames.next().and_then(|head| serde_json::from_slice(&head).ok());
-        Ok(Some(Segment { head: head.ok_or_else(|| damaged(&name))?, entries: frames.collect() }))
-    }
-
-    pub async fn segment(&self, number: u64) -> Result<Segment> {
-        self.try_segment(number).await?.ok_or_else(|| missing(&segment_name(number)))
-    }
-
-    pub async fn write_part(&self, base: &Base, part: u64, bytes: Vec<u8>) -> Result<()> {
+    /// Returns the size of the object.
+    pub async fn write_part(&self, base: &Base, part: u64, bytes: Vec<u8>) -> Result<u64> {
+        let len = bytes.len();
         // Only a retry of this very write can have taken the name.
-        self.create(part_name(base, part), bytes.len(), |to| to.extend(bytes)).await.map(drop)
+        self.create(part_name(base, part), len, |to| to.extend(bytes)).await?;
+        Ok((len + self.envelope.overhead_bytes()) as u64)
     }
 
     pub async fn part(&self, base: &Base, part: u64) -> Result<Bytes> {
@@ -189,13 +158,30 @@ impl Archive {
     }
 
     pub async fn tip(&self) -> Result<Tip> {
+        self.find_tip(&mut None).await
+    }
+
+    async fn find_tip(&self, cached_checkpoint: &mut Option<Head>) -> Result<Tip> {
         let mut newest = None;
+        // No segment from this one on has a catalog left.
+        let mut lost_from = u64::MAX;
         for folder in self.log_folders().await?.into_iter().rev() {
             for candidate in self.numbers(&log_folder(folder)).await?.into_keys().rev() {
                 let number = *newest.get_or_insert(candidate);
-                match self.segment(candidate).await {
-                    Err(Error::Gap(_)) => {}
-                    segment => return Ok(Tip { number, head: segment?.head }),
+                if candidate >= lost_from {
+                    continue;
+                }
+                let segment = match self.segment(candidate).await {
+                    Err(Error::Gap(_)) => continue,
+                    segment => segment?,
+                };
+                let checkpoints = match segment.catalog {
+                    Catalog::Inline(head) => return Ok(Tip { number, head: *head }),
+                    Catalog::InCheckpoints(checkpoints) => checkpoints,
+                };
+                match self.resolve(&segment.progress, checkpoints, cached_checkpoint).await? {
+                    Some(head) => return Ok(Tip { number, head }),
+                    None => lost_from = checkpoints[1],
                 }
             }
         }
@@ -207,14 +193,17 @@ impl Archive {
         self.probe().await?;
         // Starts with the first lost race: on a slow link, reading the tip alone takes longer.
         let mut deadline = None;
+        // A retry has to be quicker than the owner's next upload, so it does not read the checkpoint again.
+        let mut checkpoint = None;
         loop {
-            let Tip { number, mut head } = self.tip().await?;
+            let Tip { number, mut head } = self.find_tip(&mut checkpoint).await?;
             if head.owner == owner {
                 return Ok(());
             }
             head.fences.insert(number + 1, std::mem::replace(&mut head.owner, owner.to_owned()));
-            let marker = Head { number: number + 1, writer: 0, last_entry: None, is_final: false, ..head };
-            if self.append(&marker, Vec::new()).await? {
+            let mut marker =
+                Head { number: number + 1, writer: 0, last_entry: None, is_final: false, ..head };
+            if Appender::default().append(self, &mut marker, Vec::new()).await? {
                 return Ok(());
             }
             if env::now() > *deadline.get_or_insert(env::now() + TAKEOVER_TIMEOUT) {

@@ -4,7 +4,8 @@
 //! store     the interface to a bucket;  memory: its twin for simulations
 //! remote    S3, Azure Blob Storage, Google Cloud Storage and directories
 //! envelope  the checksum and encryption of each object
-//! catalog   the header of a segment, which describes the whole archive
+//! catalog   describes the whole archive as of one segment
+//! segment   the format of a segment, which has the catalog or refers to it
 //! timeline  maps dates to segments across steps of the cluster's clock
 //! layout    `Archive`: segments and bases as named objects
 //! reports   the heartbeats of standby nodes, and the receipt of a handover
@@ -20,6 +21,7 @@ mod memory;
 #[cfg(feature = "object-store")]
 mod remote;
 mod reports;
+mod segment;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -27,9 +29,10 @@ mod timeline;
 mod upkeep;
 
 pub use catalog::{Base, Damage, Head};
-pub use layout::{Archive, OBJECT_BYTES, Segment, Tip};
+pub use layout::{Archive, OBJECT_BYTES, Tip};
 pub use memory::MemoryStore;
 pub use reports::{HandoverId, ReportRegister, StandbyReport};
+pub use segment::{Appender, Progress, Segment};
 pub use store::{Error, Result};
 pub use timeline::{ClockDoubt, ClockReading, RestorePoint, Timeline};
 pub use upkeep::Verifier;

@@ -15,7 +15,7 @@ async fn filled() -> (MemoryStore, Archive, Head) {
             archive.write_part(&base, 0, b"state".into()).await.unwrap();
             head.add_base(&base);
         }
-        assert!(archive.append(&head, vec!["entry".into()]).await.unwrap());
+        assert!(Appender::default().append(&archive, &mut head, vec!["entry".into()]).await.unwrap());
     }
     (store, archive, head)
 }
@@ -80,7 +80,8 @@ async fn a_takeover_blocks_the_old_owner_despite_damage_and_retention() {
     let newest = archive.tip().await.unwrap().head;
     assert!(newest.fences.values().eq(["old", "new"]));
     archive.prune(&Head { bases: vec![newest.new_base(1, 0, 0)], ..newest }).await.unwrap();
-    assert!(!archive.append(&Head { number: head.number + 1, ..head }, Vec::new()).await.unwrap());
+    let mut next = Head { number: head.number + 1, ..head };
+    assert!(!Appender::default().append(&archive, &mut next, Vec::new()).await.unwrap());
 }
 
 /// Every read takes as long as a full segment does at 1 Mbit/s.

@@ -170,7 +170,7 @@ impl<'a> Verifier<'a> {
         if let Some(number) = intact.filter(|number| *number >= base.first_segment) {
             match self.archive.segment(number).await {
                 Err(Error::Gap(_)) => {}
-                segment => until_ms = segment?.head.until_ms,
+                segment => until_ms = segment?.progress.until_ms,
             }
         }
         Ok(Damage { base: base.id, intact: intact.map(|number| (number, until_ms)), what })

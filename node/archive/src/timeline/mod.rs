@@ -15,7 +15,7 @@ use crate::{Base, Head};
 
 /// Nodes that agree on the date can still differ by this much.
 pub(crate) const SKEW_MAX_MS: u64 = 2_000;
-/// Bounds the catalog, which every segment repeats.
+/// Bounds the catalog, which every checkpoint repeats.
 const ERAS_MAX: usize = 32;
 
 /// The leader's clocks when it writes a segment.
@@ -108,6 +108,13 @@ impl Timeline {
         self.eras.iter().any(|era| era.first_segment == segment)
     }
 
+    /// Extends the newest era to this date.
+    pub(crate) fn extend_to(&mut self, date_ms: u64) {
+        if let Some(era) = self.eras.last_mut() {
+            era.until_ms = era.until_ms.max(date_ms);
+        }
+    }
+
     /// What a step of the clock means for the older segments. `None`: their dates stay.
     fn correction_for(&self, step_ms: i64, is_same_run: bool) -> Option<Correction> {
         let is_undone = |last: &Correction| last.by_ms.saturating_add(step_ms).unsigned_abs() <= SKEW_MAX_MS;
@@ -176,9 +183,7 @@ impl Head {
         }
         self.timeline.run = reading.run;
         self.clock_offset_ms = reading.offset_ms;
-        if let Some(era) = self.timeline.eras.last_mut() {
-            era.until_ms = era.until_ms.max(reading.date_ms);
-        }
+        self.timeline.extend_to(reading.date_ms);
     }
 
     fn begin_era(&mut self, reading: &ClockReading, is_same_run: bool) {

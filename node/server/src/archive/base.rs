@@ -54,8 +54,7 @@ pub(super) async fn upload(member: &Member, archive: &Archive, head: &Head) -> R
             while let Some(part) = parts.recv().await {
                 // One in flight with its sealed copy, one in the channel, and one being filled.
                 memory.resize(4 * part.len() as u64);
-                base.bytes += part.len() as u64;
-                archive.write_part(&base, base.parts, part).await?;
+                base.bytes += archive.write_part(&base, base.parts, part).await?;
                 base.parts += 1;
             }
             Ok(())

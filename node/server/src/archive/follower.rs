@@ -74,7 +74,7 @@ impl Follower {
             self.missed_at = Some(env::now());
             return Ok(false);
         };
-        let timeline = segment.head.timeline.clone();
+        let timeline = segment.timeline();
         let before_ms = self.until_ms;
         let missed_at = self.missed_at.take();
         let is_applied = self.apply(segment, &timeline, &RestorePoint::END).await?;
@@ -189,28 +189,28 @@ impl Follower {
     /// Returns false if it has stopped at `point`.
     async fn apply(
         &mut self,
-        Segment { head, entries }: Segment,
+        Segment { progress, entries, .. }: Segment,
         timeline: &Timeline,
         point: &RestorePoint,
     ) -> Result<bool> {
-        if head.chain != self.chain {
+        if progress.chain != self.chain {
             return Err(Error::Gap(format!(
                 "the log continues at {}, from a new base",
-                shown_date(head.until_ms)
+                shown_date(progress.until_ms)
             )));
         }
         let owner = self.replay.as_ref().and_then(Replay::archive_owner);
         // A promotion's segment has a new owner, and no entries.
-        let is_stranger = head.last_entry.is_some() && owner.is_some_and(|owner| owner != head.owner);
-        if is_stranger || self.foreign.iter().any(|segments| segments.contains(&head.number)) {
-            return Err(Error::Gap(format!("another cluster wrote segment {}", head.number)));
+        let is_stranger = progress.last_entry.is_some() && owner.is_some_and(|owner| owner != progress.owner);
+        if is_stranger || self.foreign.iter().any(|segments| segments.contains(&progress.number)) {
+            return Err(Error::Gap(format!("another cluster wrote segment {}", progress.number)));
         }
         let Some(mut replay) = self.replay.take() else { return Ok(false) };
-        let correction_ms = timeline.correction_ms(head.number);
-        let until_ms = head.until_ms.saturating_add_signed(correction_ms);
+        let correction_ms = timeline.correction_ms(progress.number);
+        let until_ms = progress.until_ms.saturating_add_signed(correction_ms);
         let is_within =
-            head.number < point.segments.start || (until_ms > self.until_ms && until_ms <= point.date_ms);
-        let offset_ms = head.clock_offset_ms.saturating_add(correction_ms);
+            progress.number < point.segments.start || (until_ms > self.until_ms && until_ms <= point.date_ms);
+        let offset_ms = progress.clock_offset_ms.saturating_add(correction_ms);
         let clock_ms = point.date_ms.saturating_sub_signed(offset_ms).saturating_sub(TICK_MS);
         let (replay, applied) = env::blocking(move || {
             let each = |entry| replay.apply(entry, if is_within { u64::MAX } else { clock_ms });
@@ -222,8 +222,9 @@ impl Follower {
         .await;
         self.replay = replay;
         if matches!(applied, Ok(true)) {
-            (self.next_segment, self.is_final) = (head.number + 1, head.is_final);
-            let may_go_back = timeline.is_discontinuous_at(head.number);
+            self.next_segment = progress.number + 1;
+            self.is_final = progress.is_final;
+            let may_go_back = timeline.is_discontinuous_at(progress.number);
             self.until_ms = if may_go_back { until_ms } else { self.until_ms.max(until_ms) };
         }
         applied

@@ -198,8 +198,8 @@ impl<'a> Ownership<'a> {
         if let Some(own) = &self.written
             && own.chain == tip.head.chain
             && let Some(next) = archive.try_segment(own.number + 1).await?
-            && next.head.writer != 0
-            && !self.identity().knows_writer(next.head.writer)
+            && next.progress.writer != 0
+            && !self.identity().knows_writer(next.progress.writer)
         {
             let mut head = Head { number: tip.number, ..own.clone() };
             head.foreign.push(own.number + 1..=tip.number);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use accounting::{Category, Owner};
-use archive::{ClockReading, Error, Head, Result, Tip};
+use archive::{Appender, ClockReading, Error, Head, Result, Tip};
 use bytes::Bytes;
 use cluster::raft::CommittedEntry;
 use crc32c::crc32c;
@@ -24,6 +24,7 @@ pub(super) struct Shipper<'a> {
     ownership: Ownership<'a>,
     /// `None`: it has to be read from the archive.
     tip: Option<Tip>,
+    appender: Appender,
     next_idle_upload: Instant,
     next_check: Instant,
     /// When the log last had nothing new but housekeeping.
@@ -47,6 +48,7 @@ impl<'a> Shipper<'a> {
             archiver,
             ownership: Ownership::new(archiver),
             tip: None,
+            appender: Appender::default(),
             next_idle_upload: env::now(),
             next_check: env::now(),
             idle_ms,
@@ -130,7 +132,9 @@ impl<'a> Shipper<'a> {
         if is_known { reading } else { ClockReading { offset_ms: previous.clock_offset_ms, ..reading } }
     }
 
-    async fn open(&self) -> Result<Opening> {
+    async fn open(&mut self) -> Result<Opening> {
+        // The last checkpoints may have failed to upload, or have been deleted.
+        self.appender = Appender::default();
         self.archiver.report(|report| {
             report.behind_since_ms =
                 report.behind_since_ms.or(report.periods.last().map(|last| self.idle_ms.max(*last.end())));
@@ -232,12 +236,11 @@ impl<'a> Shipper<'a> {
         let bytes: u64 = entries.iter().map(|entry| entry.len() as u64).sum();
         let mut memory = broker.node.memory.reservation(Category::Log, &Owner::Node);
         memory.resize(bytes);
-        head.log_bytes += bytes;
         let cutoff_ms = self.archiver.cutoff_ms(head);
         head.expire(cutoff_ms);
         head.writer = self.ownership.token;
         head.lasting_id = self.archiver.member.lasting_id();
-        if !(self.is_in_place().await? && self.archiver.archive.append(head, entries).await?) {
+        if !(self.is_in_place().await? && self.appender.append(self.archiver.archive, head, entries).await?) {
             self.reopen().await?;
             return Ok(false);
         }
