@@ -6,7 +6,7 @@ QUICK_STEPS=(format ignored clippy changed failover)
 CI_STEPS=(prerequisites format ignored build background install-servers python deny gate bench ui chat workers readme)
 CI_STEPS+=(helm-lint helm servers cluster workloads clippy seeds timing)
 RELEASE_STEPS=(tools packaging checkov release upgrade compatibility helm-scenarios microbenchmarks instructions)
-RELEASE_STEPS+=(vendored-openssl minimal sharing openapi docs simulation full-workloads fixed-seeds)
+RELEASE_STEPS+=(vendored-openssl minimal sharing openapi docs simulation full-workloads fixed-seeds soak)
 
 # The simulation comes first: its build ends on one core, which would leave the other idle at the end of a run.
 BACKGROUND_STEPS=(seeds clippy)
@@ -16,7 +16,7 @@ STEPS_WITHOUT_KAFKA=("${DEFAULT_STEPS[@]}" "${QUICK_STEPS[@]}")
 STEPS_WITH_BENCH=(bench workloads)
 STEPS_WITH_ARGUMENTS=(changed failover unit conformance core bench ui chat helm servers cluster workloads timing release)
 STEPS_WITH_ARGUMENTS+=(upgrade compatibility microbenchmarks instructions vendored-openssl docs packaging clients attack)
-STEPS_WITH_ARGUMENTS+=(full-workloads lifecycle)
+STEPS_WITH_ARGUMENTS+=(full-workloads lifecycle soak)
 
 # The modules of cluster-tests/tests/cluster/ that prove the claims of README.md.
 CORE_MODULES=(access backup cut_off durability failover membership partitions pauses stale_api streams)
@@ -219,6 +219,11 @@ full_workloads() {
     return $status
 }
 
+# Churns a release build for an hour, and checks for loss and leaks: [SECONDS [OPTION…]]
+soak() {
+    scripts/bench soak --seconds "${1:-3600}" "${@:2}"
+}
+
 # Runs a script that tests with a browser, and builds the nodes unless its arguments need none.
 in_browser() {
     case ${2:-} in lint | --write) ;; *) build_nodes || return ;; esac
@@ -395,6 +400,7 @@ step docs             everything             documentation
 step simulation       simulation             scripts/simulate 200
 step full-workloads   bench                  full_workloads
 step fixed-seeds      everything             scripts/search --replay
+step soak             bench                  soak
 # Not part of `all`, whose step `release` runs the same tests.
 step clients          everything             clients
 step attack           cluster-tests          attack

@@ -24,6 +24,7 @@ mod rebalance;
 mod restarts;
 mod results;
 mod serial;
+mod soak;
 mod sockets;
 mod streams;
 mod upkeep;
@@ -67,6 +68,8 @@ enum Scenario {
     Siege(Siege),
     /// Memory, snapshots, restart, backup and churn with a million persistent sessions.
     Growth(growth::Args),
+    /// An hour of churn on three nodes, which must lose no message and leak nothing.
+    Soak(soak::Args),
     /// Three million offline devices with a message each on three nodes; one restarts, then loses its disk.
     Fleet(fleet::Args),
     /// Restart time, CPU and memory with a million offline devices, compared with an older build.
@@ -188,6 +191,7 @@ fn run(scenario: Scenario) -> Failures {
             let failure = (losses > 0).then(|| format!("{losses} connections or messages were lost"));
             return output.with_failures("sockets", table, Vec::from_iter(failure));
         }
+        Scenario::Soak(args) => return soak::run(&args),
         Scenario::Fleet(args) => return fleet::run(&args),
         Scenario::LiveFleet(args) => return live_fleet::run(&args),
         Scenario::Restarts(args) => return restarts::run(&args),
