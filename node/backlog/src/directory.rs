@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::disk::{Disk, Extent, FileId, IndexSize, NewFiles, Order, Pair, read_one_by_one};
+use crate::disk::{Disk, Extent, FileId, IndexSize, Order, Pair, WriteContent, read_one_by_one};
 
 const EXTENSION: &str = "messages";
 const UNFINISHED: &str = "tmp";
@@ -225,10 +225,14 @@ impl Disk for Directory {
     }
 
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()> {
-        self.write_all(&mut std::iter::once(Ok((file, bytes.to_vec()))))
+        self.write_all(&mut std::iter::once(file), &mut |_, to| to.write_all(bytes))
     }
 
-    fn write_all(&self, files: &mut NewFiles<'_>) -> io::Result<()> {
+    fn write_all(
+        &self,
+        files: &mut dyn Iterator<Item = FileId>,
+        content: &mut WriteContent<'_>,
+    ) -> io::Result<()> {
         self.check_open()?;
         // An operator may have deleted it; a repair then fills it again.
         create_dir(&self.dir)?;
@@ -236,11 +240,10 @@ impl Disk for Directory {
         let write = || {
             let mut handles = Vec::new();
             for file in files {
-                let (file, bytes) = file?;
                 let path = self.path(file).with_extension(UNFINISHED);
                 let mut handle = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
                 unfinished.push(path);
-                handle.write_all(&bytes)?;
+                content(file, &mut handle)?;
                 handles.push(handle);
             }
             sync_concurrently(&handles)?;

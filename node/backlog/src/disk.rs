@@ -39,8 +39,8 @@ pub(crate) struct Extent {
     pub len: usize,
 }
 
-/// Files with their contents, which are produced one at a time.
-pub(crate) type NewFiles<'a> = dyn Iterator<Item = io::Result<(FileId, Vec<u8>)>> + 'a;
+/// Writes the content of a new file.
+pub(crate) type WriteContent<'a> = dyn FnMut(FileId, &mut dyn io::Write) -> io::Result<()> + 'a;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IndexSize {
@@ -68,9 +68,14 @@ pub(crate) trait Disk: Send + Sync {
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()>;
 
     /// As [`Self::write`] for each, but with shared syncs. After an error, any of them may exist.
-    fn write_all(&self, files: &mut NewFiles<'_>) -> io::Result<()> {
+    fn write_all(
+        &self,
+        files: &mut dyn Iterator<Item = FileId>,
+        content: &mut WriteContent<'_>,
+    ) -> io::Result<()> {
         for file in files {
-            let (file, bytes) = file?;
+            let mut bytes = Vec::new();
+            content(file, &mut bytes)?;
             self.write(file, &bytes)?;
         }
         Ok(())

@@ -22,6 +22,8 @@ const BATCH_FILES: usize = 8;
 const BATCH_SLOTS: usize = 65_536;
 /// The memory of a slot on its way to the index: on average, and with an entry in the topic index.
 const SLOT_MEMORY: u64 = 128;
+/// A file is written through a buffer that stays in the CPU's cache. One for the whole file would be faulted in each time.
+const WRITE_BYTES: usize = 128 << 10;
 
 impl MessageStore {
     /// Makes everything durable that was appended before the call.
@@ -70,9 +72,7 @@ impl MessageStore {
         let _memory = Charge::new(&self.usage.working, self.file_bytes + slots as u64 * SLOT_MEMORY);
         let first = *next_file;
         *next_file += batch.len() as u64;
-        let contents = (first..).zip(batch.iter().map(Vec::as_slice));
-        let files =
-            self.create_files(contents.take_while(|(file, _)| *file == first || (self.has_headroom)()))?;
+        let files = self.create_files(first, &batch)?;
         let written = &batch[..files.len()];
         let indexing: Vec<_> =
             written.iter().map(|records| Charge::new(&self.usage.indexing, total_weight(records))).collect();
@@ -92,26 +92,28 @@ impl MessageStore {
         records: &[Arc<Record>],
         next_file: &mut FileId,
     ) -> io::Result<Written> {
-        let records = &Vec::from_iter(records.iter().cloned().map(Unwritten::shared))[..];
-        let bytes = total_weight(records);
-        let _memory = Charge::new(&self.usage.working, bytes + total_slots(records) as u64 * SLOT_MEMORY);
+        let records = Vec::from_iter(records.iter().cloned().map(Unwritten::shared));
+        let bytes = total_weight(&records);
+        let _memory = Charge::new(&self.usage.working, bytes + total_slots(&records) as u64 * SLOT_MEMORY);
         let unfinished = Charge::new(&self.usage.unfinished, bytes);
-        let files = self.create_files(std::iter::once((file, records)))?;
+        let files = self.create_files(file, std::slice::from_ref(&records))?;
         drop(unfinished);
         Ok(self.index_files(files, next_file)?.remove(0))
     }
 
-    /// Encodes one file at a time.
-    fn create_files<'a>(
+    /// Creates files with consecutive ids: the first, and more while the volume has headroom.
+    fn create_files(
         &self,
-        contents: impl Iterator<Item = (FileId, &'a [Unwritten])>,
+        first: FileId,
+        contents: &[Vec<Unwritten>],
     ) -> io::Result<Vec<(FileId, FileEntries)>> {
         let mut files = Vec::new();
-        let written = self.disk.write_all(&mut contents.map(|(file, records)| {
-            let (bytes, entries) = encode(records)?;
-            files.push((file, entries));
-            Ok((file, bytes))
-        }));
+        let mut ids =
+            (first..).take(contents.len()).take_while(|file| *file == first || (self.has_headroom)());
+        let written = self.disk.write_all(&mut ids, &mut |file, to| {
+            files.push((file, encode(&contents[(file - first) as usize], to)?));
+            Ok(())
+        });
         if written.is_err() {
             // The caller tries again with other files. One that cannot be deleted is indexed later.
             files.iter().for_each(|(file, _)| drop(self.disk.remove(*file)));
@@ -169,16 +171,25 @@ fn clustered(records: &[Unwritten]) -> Vec<(Option<FeedId>, &Unwritten)> {
     grouped
 }
 
-fn encode(records: &[Unwritten]) -> io::Result<(Vec<u8>, FileEntries)> {
-    // Growing by doubling would leave twice the file's size to the allocator.
-    let estimate = total_weight(records) as usize;
-    let (mut bytes, mut entries) = (Vec::with_capacity(estimate + estimate / 8), FileEntries::default());
-    bytes.extend_from_slice(&FILE_HEADER);
+/// Writes the content of a file.
+fn encode(records: &[Unwritten], to: &mut dyn io::Write) -> io::Result<FileEntries> {
+    let mut entries = FileEntries::default();
+    let mut pending = Vec::with_capacity(WRITE_BYTES + WRITE_BYTES / 8);
+    let mut written = 0;
+    pending.extend_from_slice(&FILE_HEADER);
     for (_, record) in clustered(records) {
-        let at = bytes.len();
-        record.content.write_frame(&mut bytes)?;
-        entries.add(&record.keys, at, bytes.len() - at);
+        let at = pending.len();
+        record.content.write_frame(&mut pending)?;
+        entries.add(&record.keys, written + at, pending.len() - at);
+        if pending.len() >= WRITE_BYTES {
+            // Aligned, so that the kernel fills each folio of the page cache once.
+            let len = pending.len() / WRITE_BYTES * WRITE_BYTES;
+            to.write_all(&pending[..len])?;
+            pending.drain(..len);
+            written += len;
+        }
     }
-    entries.info.bytes = bytes.len() as u64;
-    Ok((bytes, entries))
+    to.write_all(&pending)?;
+    entries.info.bytes = (written + pending.len()) as u64;
+    Ok(entries)
 }

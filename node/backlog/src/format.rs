@@ -37,26 +37,6 @@ pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
     fill_header(&mut to[start..])
 }
 
-/// The body of a record's frame, unless it exceeds `scratch`.
-pub(crate) fn encode_body<'a>(record: &Record, scratch: &'a mut [u8]) -> Option<&'a [u8]> {
-    let mut len = postcard::to_slice(record, scratch).ok()?.len();
-    if let Some(annotation) = &record.annotation {
-        len += postcard::to_slice(annotation, &mut scratch[len..]).ok()?.len();
-        if let Some(date_ms) = &annotation.date_ms {
-            len += postcard::to_slice(date_ms, &mut scratch[len..]).ok()?.len();
-        }
-    }
-    Some(&scratch[..len])
-}
-
-/// Appends the frame with this body.
-pub(crate) fn frame_body(body: &[u8], to: &mut Vec<u8>) -> io::Result<()> {
-    let start = to.len();
-    to.extend_from_slice(&[0; FRAME_HEADER_LEN]);
-    to.extend_from_slice(body);
-    fill_header(&mut to[start..])
-}
-
 fn fill_header(frame: &mut [u8]) -> io::Result<()> {
     let (header, body) = frame.split_at_mut(FRAME_HEADER_LEN);
     let len = u32::try_from(body.len()).map_err(io::Error::other)?.to_le_bytes();

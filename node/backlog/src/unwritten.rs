@@ -1,6 +1,6 @@
 //! A record on its way to a file.
 //!
-//! A small one is encoded at once, into an arena. Its message is still in the cache then, and is freed by the thread that
+//! A small one is encoded and checksummed at once, into an arena. Its message is still in the cache then, and is freed by the thread that
 //! decoded it. A flush only copies bytes.
 
 use std::io;
@@ -14,7 +14,7 @@ use crate::format;
 use crate::topics::{TopicKey, topic_hash};
 
 /// A larger record stays shared: copying it would hold up `apply`, and its readers would each need a copy.
-const ENCODED_BYTES_MAX: usize = 2 << 10;
+const ENCODED_BYTES_MAX: u64 = 2 << 10;
 const BLOCK_BYTES: usize = 32 << 10;
 /// About what a frame takes besides its message, for each feed.
 const FRAME_OVERHEAD: u64 = 32;
@@ -25,7 +25,7 @@ const TARGET_MEMORY: u64 = 80;
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Content {
-    /// The body of its frame.
+    /// The whole frame, with its checksum.
     Encoded(Bytes),
     Shared(Arc<Record>),
 }
@@ -33,7 +33,7 @@ pub(crate) enum Content {
 impl Content {
     pub(crate) fn bytes(&self) -> u64 {
         match self {
-            Self::Encoded(body) => (format::FRAME_HEADER_LEN + body.len()) as u64,
+            Self::Encoded(frame) => frame.len() as u64,
             Self::Shared(record) => weight(record),
         }
     }
@@ -49,14 +49,17 @@ impl Content {
 
     pub(crate) fn into_record(self) -> io::Result<Arc<Record>> {
         match self {
-            Self::Encoded(body) => format::decode_body(&body).map(Arc::new),
+            Self::Encoded(frame) => format::decode_body(&frame[format::FRAME_HEADER_LEN..]).map(Arc::new),
             Self::Shared(record) => Ok(record),
         }
     }
 
     pub(crate) fn write_frame(&self, to: &mut Vec<u8>) -> io::Result<()> {
         match self {
-            Self::Encoded(body) => format::frame_body(body, to),
+            Self::Encoded(frame) => {
+                to.extend_from_slice(frame);
+                Ok(())
+            }
             Self::Shared(record) => format::encode(record, to),
         }
     }
@@ -105,8 +108,9 @@ impl Unwritten {
     pub(crate) fn footprint(&self) -> u64 {
         match &self.content {
             // A flush holds a clone, and the buffer has spare capacity.
-            Content::Encoded(body) => {
-                (body.len() + 3 * size_of::<Self>()) as u64 + TARGET_MEMORY * self.keys.addresses.len() as u64
+            Content::Encoded(frame) => {
+                (frame.len() + 3 * size_of::<Self>()) as u64
+                    + TARGET_MEMORY * self.keys.addresses.len() as u64
             }
             Content::Shared(record) => footprint(record),
         }
@@ -122,18 +126,20 @@ pub(crate) struct Arena {
 
 impl Arena {
     pub(crate) fn encode(&mut self, record: &Arc<Record>) -> Unwritten {
-        self.scratch.resize(ENCODED_BYTES_MAX, 0);
-        let content = match format::encode_body(record, &mut self.scratch) {
-            Some(body) => Content::Encoded(copy(&mut self.block, body)),
-            None => Content::Shared(Arc::clone(record)),
+        let weight = weight(record);
+        self.scratch.clear();
+        let content = if weight <= ENCODED_BYTES_MAX && format::encode(record, &mut self.scratch).is_ok() {
+            Content::Encoded(copy(&mut self.block, &self.scratch))
+        } else {
+            Content::Shared(Arc::clone(record))
         };
-        Unwritten { keys: Keys::of(record), weight: weight(record), content }
+        Unwritten { keys: Keys::of(record), weight, content }
     }
 
     /// Moves a record whose neighbours are gone, so that it does not keep their block.
     pub(crate) fn relocate(&mut self, record: &mut Unwritten) {
-        if let Content::Encoded(body) = &mut record.content {
-            *body = copy(&mut self.block, body);
+        if let Content::Encoded(frame) = &mut record.content {
+            *frame = copy(&mut self.block, frame);
         }
     }
 }

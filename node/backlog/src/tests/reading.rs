@@ -52,6 +52,17 @@ fn records_around_the_size_that_is_encoded_early_are_stored_whole() {
 }
 
 #[test]
+fn records_that_straddle_the_writes_of_a_file_are_stored_whole() {
+    let store = MessageStore::default();
+    let payload_bytes = |at| if at == 700 { 400_000 } else { 333 };
+    let records: Vec<_> =
+        (0..1_500).map(|at| record_at(at, &[(1, at)], &"x".repeat(payload_bytes(at)))).collect();
+    store.append_all(&mut records.iter());
+    store.flush().expect("a flush");
+    assert!(read_all(&store, 1, 0..1_500).expect("records") == records);
+}
+
+#[test]
 fn a_read_is_bounded_by_bytes_but_has_at_least_one_record() {
     let store = MessageStore::default();
     append(&store, 0..100);
