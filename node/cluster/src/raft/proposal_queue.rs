@@ -1,11 +1,11 @@
 //! The proposer's queue: commands that wait to be sent, already packed, and packs that were sent but not yet applied.
 //! No I/O, no clock.
 
+mod patience;
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use state::{Command, Epoch, NodeId, Pack};
 use util::durations::Durations;
 use util::env::Instant;
 
+use self::patience::{AMORTIZED_COMMANDS, Gathered, PATIENCE, Patience};
 use super::apply_time::ApplyTime;
 use super::window::{Flight, MIN_SLOTS, Window};
 use super::{Done, Persisted, StillNeeded};
@@ -32,20 +33,14 @@ pub const LINGER: Duration = Duration::from_millis(2);
 /// Replaces [`LINGER`] while a busy pack is in flight. Commits are that slow on busy cores, where fewer entries help most.
 /// It also applies to a steady trickle, which would otherwise pay for an entry every few commands.
 const LONG_LINGER: Duration = Duration::from_millis(4);
-/// After any pack, one of patient commands waits this long: an entry of the log costs many times what a command in it
-/// does.
-pub const PATIENCE: Duration = Duration::from_millis(1);
-/// Replaces [`PATIENCE`] after a pack whose number of patient commands is in [`SUSTAINED_COMMANDS`].
-pub const SUSTAINED_PATIENCE: Duration = Duration::from_millis(4);
-/// With fewer patient commands, a pack may come from a single client that reconnects, and waiting would gather nothing.
-/// With more, the cost of the entry is already amortized.
-const SUSTAINED_COMMANDS: Range<usize> = 3..16;
 /// After any pack, one of commands that nobody waits for waits this long. Most often another command comes and takes
 /// them along, so they cost no entry of their own. They do not even wake the sender
 /// ([`super::Propose::flush_deferred`]).
 pub const DEFERRED_DELAY: Duration = Duration::from_millis(40);
 /// A pack with at least this many commands was busy.
 const BUSY_COMMANDS: usize = 4;
+/// Packs with fewer commands than this are a trickle.
+const TRICKLE_COMMANDS: usize = 16;
 /// If packs are in flight and none was applied for this long, all are sent again.
 pub const STALL: Duration = Duration::from_millis(1500);
 /// More commands waiting than this is congestion.
@@ -85,8 +80,11 @@ pub struct ProposalQueue {
     awaited: usize,
     /// The last applied pack had too few commands to amortize its entry.
     is_trickle: bool,
-    /// The number of patient commands in the last pack.
-    last_patient: usize,
+    patience: Patience,
+    /// When the newest patient command was queued.
+    last_patient: Option<Instant>,
+    /// The sender has a timer for the end of the current wait, so patient commands need not wake it.
+    is_timer_set: bool,
     /// No command is accepted, except for the first one of a new epoch.
     pub paused: bool,
     last_sealed: Option<Instant>,
@@ -146,7 +144,9 @@ impl ProposalQueue {
             last_busy: false,
             awaited: 0,
             is_trickle: false,
-            last_patient: 0,
+            patience: Patience::default(),
+            last_patient: None,
+            is_timer_set: false,
             paused: false,
             last_sealed: None,
             last_progress: None,
@@ -197,11 +197,23 @@ impl ProposalQueue {
     ///
     /// # Errors
     /// As [`Self::push`].
-    pub fn push_while(&mut self, encoded: Vec<u8>, needed: StillNeeded, done: Done) -> Result<bool, Done> {
+    pub fn push_while(
+        &mut self,
+        encoded: Vec<u8>,
+        needed: StillNeeded,
+        done: Done,
+        now: Instant,
+    ) -> Result<bool, Done> {
         let len = encoded.len();
         let wakes = self.accept(encoded, None, done, PATIENCE)?;
-        if let Some(last) = self.queue.back_mut().filter(|last| last.encoded.len() <= MAX_PART_BYTES) {
-            last.revocable.push(Revocable { at: last.encoded.len() - len, len, needed });
+        self.last_patient = Some(now);
+        let is_next = self.queue.len() == 1;
+        let Some(last) = self.queue.back_mut().filter(|last| last.encoded.len() <= MAX_PART_BYTES) else {
+            return Ok(wakes);
+        };
+        last.revocable.push(Revocable { at: last.encoded.len() - len, len, needed });
+        if self.is_timer_set && is_next && last.patience == PATIENCE {
+            return Ok(last.revocable.len() == AMORTIZED_COMMANDS);
         }
         Ok(wakes)
     }
@@ -319,9 +331,11 @@ impl ProposalQueue {
         let mut linger_until = None;
         while self.has_room() && !self.queue.is_empty() {
             let full = self.queue.len() > 1 || self.queue.front().is_some_and(|f| f.closed);
-            let patience = self.queue.front().map_or(Duration::ZERO, |front| front.patience);
-            let is_sustained = patience == PATIENCE && SUSTAINED_COMMANDS.contains(&self.last_patient);
-            let patience = if is_sustained { SUSTAINED_PATIENCE } else { patience };
+            let patience = match self.queue.front() {
+                Some(front) if front.patience == PATIENCE => self.patience.wait(front.revocable.len()),
+                Some(front) => front.patience,
+                None => Duration::ZERO,
+            };
             let linger = patience.max(self.linger());
             if let Some(sealed) = self.last_sealed
                 && !full
@@ -339,7 +353,11 @@ impl ProposalQueue {
         let packs = self.unapplied.iter().skip(self.sent).map(|s| s.pack.clone()).collect();
         self.sent = self.unapplied.len();
         let stall_at = self.last_progress.map(|at| at + STALL);
-        (packs, linger_until.into_iter().chain(stall_at).min())
+        let gather_until =
+            self.last_sealed.zip(self.patience.sustained()).map(|(sealed, wait)| sealed + wait);
+        let gather_until = gather_until.filter(|until| now < *until);
+        self.is_timer_set = gather_until.is_some();
+        (packs, [linger_until, gather_until, stall_at].into_iter().flatten().min())
     }
 
     fn linger(&self) -> Duration {
@@ -356,7 +374,12 @@ impl ProposalQueue {
         let (Some(front), Some(epoch)) = (self.queue.front_mut(), self.epoch) else { return };
         let seq = self.next_seq;
         self.next_seq += 1;
-        self.last_patient = front.revocable.len();
+        let arrivals = self.last_patient.zip(self.last_sealed);
+        self.patience.observe(Gathered {
+            commands: front.revocable.len(),
+            took: arrivals.map_or(Duration::ZERO, |(last, sealed)| last.saturating_duration_since(sealed)),
+            is_cut_short: front.patience < PATIENCE,
+        });
         if front.encoded.len() > MAX_PART_BYTES {
             let (part, bytes) = front.next_part();
             let (waiters, persisted) = if front.parted == front.encoded.len() {
@@ -428,7 +451,7 @@ impl ProposalQueue {
         self.commits.observe(latency);
         self.window.applied(sent.flight, latency);
         self.awaited = sent.waiters.len();
-        self.is_trickle = sent.waiters.len() < SUSTAINED_COMMANDS.end;
+        self.is_trickle = sent.waiters.len() < TRICKLE_COMMANDS;
         self.commands -= sent.waiters.len();
         self.bytes -= sent.bytes;
         Some(sent.waiters)

@@ -291,7 +291,8 @@ impl Propose for Proposer {
     }
 
     fn propose_while(&self, command: Command, needed: StillNeeded, done: Done) {
-        self.push(&command, done, |queue, encoded, done| queue.push_while(encoded, needed, done));
+        let now = env::now();
+        self.push(&command, done, |queue, encoded, done| queue.push_while(encoded, needed, done, now));
     }
 
     fn propose_deferred(&self, command: Command, done: Done) {

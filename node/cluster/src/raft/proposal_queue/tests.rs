@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use super::patience::{CONCURRENT_COMMANDS, MAX_PATIENCE, SLACK};
 use super::*;
 use state::Command;
 
@@ -107,7 +108,7 @@ fn patient_commands_wait_for_others_but_hold_up_none() {
     let now = Instant::now();
     let mut queue = opened(now);
     let push_patient = |queue: &mut ProposalQueue| {
-        assert!(queue.push_while(tick(7), Box::new(|| true), ignore()).is_ok());
+        assert!(queue.push_while(tick(7), Box::new(|| true), ignore(), now).is_ok());
     };
     let soon = now + PATIENCE / 2;
     push_patient(&mut queue);
@@ -122,27 +123,148 @@ fn patient_commands_wait_for_others_but_hold_up_none() {
     assert_eq!(decode(&queue.next_packs(now + PATIENCE).0)[0].commands.len(), 2);
 }
 
-#[test]
-fn patience_grows_only_while_it_amortizes_the_entry() {
-    let Range { start, end } = SUSTAINED_COMMANDS;
-    let waits =
-        [(start - 1, PATIENCE), (start, SUSTAINED_PATIENCE), (end - 1, SUSTAINED_PATIENCE), (end, LINGER)];
-    for (commands, wait) in waits {
-        let began = Instant::now();
-        let (mut queue, now) = (opened(began), began + PATIENCE);
-        let push_patient = |queue: &mut ProposalQueue| {
-            assert!(queue.push_while(tick(7), Box::new(|| true), ignore()).is_ok());
-        };
-        (0..commands).for_each(|_| push_patient(&mut queue));
-        assert_eq!(decode(&queue.next_packs(now).0)[0].commands.len(), commands);
-        queue.applied(3, 1, now);
+const STEP: Duration = Duration::from_micros(100);
 
-        push_patient(&mut queue);
-        assert_eq!(queue.next_packs(now), (vec![], Some(now + wait)), "after {commands}");
-        push(&mut queue, 8);
-        let linger = queue.linger();
-        assert_eq!(queue.next_packs(now + linger).0.len(), 1, "other commands only linger");
+/// Clients that connect, and a sender that runs only when it is woken or its timer fires. Commits take no time.
+struct Connects {
+    queue: ProposalQueue,
+    now: Instant,
+    timer: Option<Instant>,
+    wake_ups: usize,
+    packs: usize,
+    /// When each unapplied command was queued.
+    waiting: VecDeque<Instant>,
+    longest_wait: Duration,
+}
+
+impl Connects {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            queue: opened(now),
+            now,
+            timer: None,
+            wake_ups: 0,
+            packs: 0,
+            waiting: VecDeque::new(),
+            longest_wait: Duration::ZERO,
+        }
     }
+
+    /// The state after a burst and a steady stream of connects, at the moment when their last pack has been applied.
+    fn sustained() -> Self {
+        let mut connects = Self::new();
+        (1..CONCURRENT_COMMANDS).for_each(|_| connects.connect());
+        // A partial last batch would shorten the wait.
+        while connects.packs < 20 {
+            connects.connect();
+            connects.pass(PATIENCE / 2);
+        }
+        Self { wake_ups: 0, packs: 0, longest_wait: Duration::ZERO, ..connects }
+    }
+
+    fn connect(&mut self) {
+        self.waiting.push_back(self.now);
+        if self.queue.push_while(tick(7), Box::new(|| true), ignore(), self.now).ok().expect("an epoch") {
+            self.send();
+        }
+    }
+
+    fn publish(&mut self) {
+        self.waiting.push_back(self.now);
+        if self.queue.push(tick(8), None, ignore()).ok().expect("an epoch") {
+            self.send();
+        }
+    }
+
+    fn send(&mut self) {
+        self.wake_ups += 1;
+        let (packs, timer) = self.queue.next_packs(self.now);
+        self.timer = timer;
+        for pack in decode(&packs) {
+            self.packs += 1;
+            self.queue.applied(3, pack.seq, self.now).expect("the oldest");
+            let oldest = self.waiting.drain(..pack.commands.len()).next().expect("a command");
+            self.longest_wait = self.longest_wait.max(self.now - oldest);
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        let until = self.now + time;
+        while self.now < until {
+            self.now += STEP;
+            if self.timer.is_some_and(|at| at <= self.now) {
+                self.send();
+            }
+        }
+    }
+
+    fn steadily(&mut self, clients: usize, interval: Duration) {
+        for _ in 0..clients {
+            self.pass(interval);
+            self.connect();
+        }
+    }
+
+    /// Returns how long it took to apply the waiting commands.
+    fn finish(&mut self) -> Duration {
+        let began = self.now;
+        while !self.waiting.is_empty() {
+            assert!(self.now - began <= MAX_PATIENCE, "the sender was not woken");
+            self.pass(STEP);
+        }
+        self.now - began
+    }
+}
+
+#[test]
+fn independent_connects_share_an_entry_and_one_wake_up() {
+    let mut connects = Connects::sustained();
+    connects.steadily(999, Duration::from_millis(1));
+    connects.finish();
+    assert_eq!((connects.packs, connects.wake_ups), (100, 100));
+    assert!(connects.longest_wait <= MAX_PATIENCE);
+}
+
+#[test]
+fn a_storm_waits_only_until_its_entry_is_amortized() {
+    let mut connects = Connects::sustained();
+    connects.steadily(100 * AMORTIZED_COMMANDS, STEP);
+    assert_eq!(connects.packs, 100);
+    assert!(connects.longest_wait < STEP * AMORTIZED_COMMANDS as u32);
+}
+
+#[test]
+fn clients_that_wait_for_each_connack_do_not_keep_the_long_wait() {
+    let few = CONCURRENT_COMMANDS - 1;
+    for (clients, wait) in [(1, PATIENCE), (few, PATIENCE), (few + 1, SLACK), (20, SLACK), (100, LINGER)] {
+        let mut connects = Connects::sustained();
+        let waits = [(); 4].map(|()| {
+            (0..clients).for_each(|_| connects.connect());
+            connects.finish()
+        });
+        assert!(waits[2..].iter().all(|took| *took <= wait), "{clients} clients: {waits:?}");
+    }
+}
+
+#[test]
+fn a_lone_connect_after_a_busy_period_is_sent_at_once() {
+    let mut connects = Connects::sustained();
+    connects.pass(MAX_PATIENCE);
+    connects.connect();
+    assert_eq!(connects.finish(), Duration::ZERO);
+}
+
+#[test]
+fn an_urgent_command_ends_the_wait_and_only_a_pack_without_connects_resets_it() {
+    let mut connects = Connects::sustained();
+    connects.steadily(1, LONG_LINGER);
+    connects.publish();
+    assert_eq!(connects.finish(), Duration::ZERO);
+    assert_eq!(connects.queue.patience.sustained(), Some(MAX_PATIENCE));
+    connects.publish();
+    connects.connect();
+    assert_eq!(connects.finish(), PATIENCE);
 }
 
 #[test]
@@ -304,7 +426,7 @@ fn revoked_commands_are_not_sent_again() {
         let command = Command::RouteAdd { filter: (*filter).into() };
         let (encoded, wanted) = (command.encode(), wanted.clone());
         let asked: StillNeeded = Box::new(move || wanted.load(Ordering::Relaxed));
-        assert!(queue.push_while(encoded, asked, ignore()).is_ok());
+        assert!(queue.push_while(encoded, asked, ignore(), now).is_ok());
         push(&mut queue, 2);
     }
     let sent = |queue: &mut ProposalQueue| {
