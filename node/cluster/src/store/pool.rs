@@ -13,7 +13,10 @@ use parking_lot::Mutex;
 use super::files::{remove_if_present, sync_dir};
 
 /// A spare is filled with zeros in steps of this many bytes, each synced. So the log's own sync never waits for more.
-const FILL_STEP: usize = 1 << 20;
+const FILL_STEP: u64 = 1 << 20;
+/// Linux sizes the folios of the page cache by the write that creates them, and ext4 visits every block of a folio in each
+/// later write and sync. So larger writes of zeros would make every commit cost more CPU.
+const FILL_WRITE_LEN: u64 = 64 << 10;
 
 /// Spare files of one folder.
 pub(super) struct Pool {
@@ -56,13 +59,13 @@ pub(super) enum Syncs {
 
 /// Writes zeros over `from..to`, so that later writes there change no metadata.
 pub(super) fn fill(file: &File, from: u64, to: u64, syncs: Syncs) -> io::Result<()> {
-    let zeros = vec![0u8; FILL_STEP.min((to.saturating_sub(from)) as usize)];
+    let zeros = vec![0u8; FILL_WRITE_LEN as usize];
     let mut at = from;
     while at < to {
-        let step = (to - at).min(zeros.len() as u64);
+        let step = (to - at).min(FILL_WRITE_LEN);
         file.write_all_at(&zeros[..step as usize], at)?;
         at += step;
-        if at == to || syncs == Syncs::EachStep {
+        if at == to || (syncs == Syncs::EachStep && (at - from).is_multiple_of(FILL_STEP)) {
             file.sync_data()?;
         }
     }
