@@ -9,6 +9,7 @@ use std::thread::{self, ThreadId};
 use mio::{Token, Waker};
 use parking_lot::Mutex;
 use session::Context;
+use util::batch::{Flush, wake_later};
 
 use super::listener::{Kind, Listener};
 use super::read_barrier::ReadBarrier;
@@ -67,29 +68,36 @@ impl Mailbox {
     }
 
     pub fn post(&self, letter: ToLoop) {
-        self.deliver(|letters| letters.push(letter));
+        self.letters.lock().push(letter);
+        self.flush();
+    }
+
+    /// Asks the loop to attend to a connection. Like a write, the wake-up waits for the end of the caller's batch.
+    pub fn request_attention(self: &Arc<Self>, token: Token) {
+        self.letters.lock().push(ToLoop::Attend(token));
+        self.wake_after_batch();
     }
 
     /// Asks the loop to write the outbox of a connection. `false`: the caller is that loop.
-    pub fn request_write(&self, token: Token) -> bool {
+    pub fn request_write(self: &Arc<Self>, token: Token) -> bool {
         if self.owner.get() == Some(&thread::current().id()) {
             return false;
         }
-        self.deliver(|letters| match letters.last_mut() {
+        let mut letters = self.letters.lock();
+        match letters.last_mut() {
             Some(ToLoop::Write(tokens)) => tokens.push(token),
             _ => letters.push(ToLoop::Write(vec![token])),
-        });
+        }
+        drop(letters);
+        self.wake_after_batch();
         true
     }
 
-    fn deliver(&self, add: impl FnOnce(&mut Vec<ToLoop>)) {
-        let sleeps = {
-            let mut letters = self.letters.lock();
-            add(&mut letters);
-            self.sleeps.swap(false, Ordering::Relaxed)
-        };
-        if sleeps && self.waker.wake().is_err() {
-            // This fails only if the counter is full, and then the loop is awake.
+    /// Call this after adding a letter. A loop that is awake finds it before it sleeps. `sleeps` stays set meanwhile, so
+    /// the letters of other threads do not wait for this batch.
+    fn wake_after_batch(self: &Arc<Self>) {
+        if self.sleeps.load(Ordering::Relaxed) {
+            wake_later(self);
         }
     }
 
@@ -121,6 +129,14 @@ impl Mailbox {
     }
 }
 
+impl Flush for Mailbox {
+    fn flush(&self) {
+        if self.sleeps.swap(false, Ordering::Relaxed) && self.waker.wake().is_err() {
+            // This fails only if the counter is full, and then the loop is awake.
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -131,16 +147,22 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_a_loop_that_sleeps_is_woken() {
+    /// A mailbox, and a function that returns whether its loop was woken since the last call.
+    fn mailbox() -> (Arc<Mailbox>, impl FnMut() -> bool) {
         let mut poll = Poll::new().expect("a descriptor");
         let waker = Waker::new(poll.registry(), Token(0)).expect("a descriptor");
         let mailbox = Mailbox::new(waker, Context::new(Limits::default(), Arc::new(FakeService::default())));
         let mut events = Events::with_capacity(1);
-        let mut is_woken = || {
+        let is_woken = move || {
             poll.poll(&mut events, Some(Duration::ZERO)).expect("an event or none");
             !events.is_empty()
         };
+        (mailbox, is_woken)
+    }
+
+    #[test]
+    fn only_a_loop_that_sleeps_is_woken() {
+        let (mailbox, mut is_woken) = mailbox();
         let post = || mailbox.post(ToLoop::Attend(Token(1)));
 
         post();
@@ -156,6 +178,30 @@ mod tests {
         mailbox.wakes_up();
         post();
         assert!(!is_woken(), "it had another reason to wake up");
+    }
+
+    #[test]
+    fn a_batch_wakes_the_loop_at_its_end_and_delays_no_other_thread() {
+        let (mailbox, mut is_woken) = mailbox();
+
+        assert!(mailbox.may_sleep());
+        session::batch_writes(|| {
+            mailbox.request_attention(Token(1));
+            mailbox.request_write(Token(1));
+            assert!(!is_woken());
+        });
+        assert!(is_woken());
+        assert_eq!(mailbox.take().len(), 2);
+
+        assert!(mailbox.may_sleep());
+        session::batch_writes(|| {
+            mailbox.request_attention(Token(1));
+            thread::scope(|scope| {
+                scope.spawn(|| mailbox.request_attention(Token(2)));
+            });
+            assert!(is_woken());
+        });
+        assert!(!is_woken(), "once is enough");
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl Transport for TcpTransport {
     }
 
     fn wake(&self) {
-        self.entrance.mailbox.post(ToLoop::Attend(self.token));
+        self.entrance.mailbox.request_attention(self.token);
     }
 
     fn request_lookahead(&self) {

@@ -24,6 +24,7 @@ pub const SERIAL_DELEGATE_AT: usize = 4;
 
 thread_local! {
     static DIRTY: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
+    static SLEEPERS: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -94,10 +95,13 @@ fn flush_or_delegate(delegate_at: usize) {
     let mut dirty = DIRTY.with(RefCell::take);
     if dirty.len() >= delegate_at {
         dirty.retain(|one| !one.delegate());
+        // Before this thread's own writes, so that the others work meanwhile.
+        wake_sleepers();
     }
     for one in dirty.drain(..) {
         one.flush();
     }
+    wake_sleepers();
     // Reuse the list's memory, unless flushing made others dirty.
     DIRTY.with(|list| {
         let mut list = list.borrow_mut();
@@ -114,5 +118,24 @@ pub fn flush_later(dirty: &Arc<impl Flush + 'static>) {
         dirty.flush();
     } else {
         DIRTY.with(|list| list.borrow_mut().push(dirty.clone()));
+    }
+}
+
+/// Flushes `sleeper`, which wakes a thread, once at the end of this thread's batch, or at once outside of one. A thread
+/// that is woken earlier finds only a part of its work, and may preempt this one for each part.
+pub fn wake_later(sleeper: &Arc<impl Flush + 'static>) {
+    if DEPTH.with(Cell::get) == 0 {
+        return sleeper.flush();
+    }
+    SLEEPERS.with_borrow_mut(|sleepers| {
+        if !sleepers.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
+            sleepers.push(sleeper.clone());
+        }
+    });
+}
+
+fn wake_sleepers() {
+    while let Some(sleeper) = SLEEPERS.with_borrow_mut(Vec::pop) {
+        sleeper.flush();
     }
 }
