@@ -96,7 +96,9 @@ impl ConnectionEvents {
             let Some((.., me)) = state.cluster().live_nodes().find(|(node, ..)| *node == self.node.me) else {
                 return;
             };
-            let topic = format!("$SYS/brokers/{}/clients/{}/{event}", as_level(&me.name), as_level(client));
+            // Every connect and disconnect gets here, and `format!` would grow the string several times.
+            let topic =
+                ["$SYS/brokers/", &as_level(&me.name), "/clients/", &as_level(client), "/", event].concat();
             let topic = conn.tenant().map(|tenant| tenant.mount(&topic)).unwrap_or(topic);
             let found = state.routing().match_publish(&topic, "", QoS::AtMostOnce, self.node.me);
             (topic, found)
