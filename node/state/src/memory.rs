@@ -99,6 +99,10 @@ impl UserTotals {
         self.totals.is_empty()
     }
 
+    pub(crate) fn prefetch(&self, users: &[&str]) {
+        self.totals.prefetch(users.iter().copied(), |user| user.bytes().next().map_or(0, usize::from));
+    }
+
     /// One of the user's charges is `after` instead of `before`.
     pub fn replace(&mut self, user: &str, before: usize, after: usize) {
         if before == after {

@@ -29,6 +29,7 @@ use crate::apply::usage::UsageHandler;
 use crate::apply::work_queues::WorkHandler;
 use crate::cluster::nodes::Accepted;
 use crate::context::Context;
+use crate::cow::PREFETCHED_SESSIONS;
 use crate::jobs::ids::IdSeed;
 use crate::limits::{JOBS_PER_TICK, RETAINED_EXPIRED_PER_TICK};
 use crate::queues::Queues;
@@ -286,8 +287,9 @@ impl State {
                 return self.sessions.disconnecting(client, *incarnation, *discards_will, *expiry_s);
             }
             Command::Sweep { clients, routes } => {
-                for client in clients {
-                    self.claim_handler(cx).sweep(client);
+                for clients in clients.chunks(PREFETCHED_SESSIONS) {
+                    self.prefetch_ownership(&clients.iter().map(|client| &**client).collect::<Vec<_>>());
+                    clients.iter().for_each(|client| self.claim_handler(cx).sweep(client));
                 }
                 for filter in routes {
                     self.routing.sweep_routes(&mut self.cluster.nodes, filter);

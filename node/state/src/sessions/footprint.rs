@@ -162,6 +162,10 @@ impl Sessions {
         }
     }
 
+    pub(super) fn prefetch_charges(&self, users: &[&str]) {
+        self.footprints.by_user.prefetch(users);
+    }
+
     fn charge_user(&mut self, client: &str, before: usize, after: usize) {
         if before != after
             && let Some(user) = self.logins.user(client)

@@ -75,7 +75,7 @@ impl Logins {
 
     /// The user of [`Self::get`], without decoding the other fields.
     pub(crate) fn user(&self, client: &str) -> Option<&str> {
-        postcard::take_from_bytes(self.all.get(client)?).ok().map(|(user, _)| user)
+        user_of(&self.all, client)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -96,6 +96,21 @@ impl Logins {
             self.all.insert(Arc::clone(client), encoded.into());
         }
         debug_assert_eq!(self.by_user.len(), self.all.len(), "each client has one key");
+    }
+
+    /// As [`Self::set`], if that leaves the client's key as it is, as most reconnects do. Returns whether it does.
+    pub(crate) fn renew(&mut self, client: &str, login: &Login, connected: bool) -> bool {
+        if self.user(client) != Some(&*login.user)
+            || !self.by_user.contains(&*key(&login.user, connected, &login.device, client))
+        {
+            return false;
+        }
+        let (Some(stored), Ok(encoded)) = (self.all.get_mut(client), postcard::to_stdvec(login)) else {
+            return false;
+        };
+        self.bytes = self.bytes - heap::block(stored.len()) + heap::block(encoded.len());
+        *stored = encoded.into();
+        true
     }
 
     pub(crate) fn set_connected(&mut self, client: &str, connected: bool) {
@@ -174,7 +189,11 @@ impl Logins {
 
 /// A client's user in [`Logins::all`]. It decodes only the first field, and does not allocate.
 pub(crate) fn user_of<'a>(all: &'a CowMap<Box<[u8]>>, client: &str) -> Option<&'a str> {
-    postcard::take_from_bytes(all.get(client)?).ok().map(|(user, _)| user)
+    decode_user(all.get(client)?)
+}
+
+pub(super) fn decode_user(login: &[u8]) -> Option<&str> {
+    postcard::take_from_bytes(login).ok().map(|(user, _)| user)
 }
 
 fn decode(login: &[u8]) -> Option<Login> {

@@ -1,6 +1,7 @@
 //! The owners of client ids, and the persistent sessions.
 
 pub(crate) mod claim;
+mod deadlines;
 pub(crate) mod footprint;
 pub(crate) mod listed;
 pub(crate) mod logins;
@@ -20,14 +21,14 @@ use accounting::Owner;
 use mqtt::Message;
 use mqtt::topic::parse_share;
 
+use self::deadlines::Deadlines;
 use self::footprint::{Footprint, Footprints};
 use self::logins::{Login, Logins};
 use self::session::Session;
 use self::will::Will;
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::context::Context;
-use crate::cow::CowMap;
-use crate::cow_set::CowSet;
+use crate::cow::{CowMap, touch};
 use crate::limits::REPLACED_MAX;
 use crate::queues::{QueueContext, Queues};
 use crate::routing::index::TopicIndex;
@@ -116,8 +117,7 @@ pub(crate) struct Sessions {
     persistent: usize,
     /// Of all persistent sessions.
     subscriptions: usize,
-    /// When something is due for sessions without an owner.
-    deadlines: CowSet<(u64, Arc<str>)>,
+    deadlines: Deadlines,
     logins: Logins,
     footprints: Footprints,
     /// See [`Self::clean_subscriptions`].
@@ -172,6 +172,23 @@ impl Sessions {
         self.claims.prefetch(clients.iter().copied());
     }
 
+    /// Loads what a change of owner looks up for these clients, and returns some filters of each session.
+    pub(crate) fn prefetch_ownership(&self, clients: &[&str]) -> Vec<&str> {
+        const FILTERS_MAX: usize = 4;
+        self.prefetch(clients);
+        self.logins.all().prefetch(clients.iter().copied());
+        let claims: Vec<&Claimed> = clients.iter().filter_map(|client| self.get(client)).collect();
+        Claimed::prefetch(claims.iter().copied());
+        let wills: Vec<&Will> = claims.iter().filter_map(|claimed| claimed.will()).collect();
+        touch(wills.into_iter().map(|will| will.message.topic()));
+        let logins: Vec<_> = clients.iter().filter_map(|client| self.logins.all().get(client)).collect();
+        let users: Vec<&str> = logins.into_iter().filter_map(|login| logins::decode_user(login)).collect();
+        self.prefetch_charges(&users);
+        let subs = claims.into_iter().filter_map(Claimed::session).map(|session| session.subs.iter());
+        let filters: Vec<_> = subs.flat_map(|subs| subs.take(FILTERS_MAX)).collect();
+        filters.into_iter().map(|(filter, _)| filter.as_str()).collect()
+    }
+
     /// As [`Self::session_mut`], unless a publish has nothing to do for the session.
     #[inline]
     pub(crate) fn unparked_mut(&mut self, client: &str) -> Option<&mut Session> {
@@ -221,10 +238,10 @@ impl Sessions {
         if before != after {
             let key = Arc::clone(self.key(client)?);
             if let Some(at) = before {
-                self.remove_deadline(at, client);
+                self.deadlines.remove(at, client);
             }
             if let Some(at) = after {
-                self.deadlines.replace_by((at, key), Ord::cmp);
+                self.deadlines.insert(at, key);
             }
         }
         Some(result)
@@ -254,10 +271,6 @@ impl Sessions {
         Outcome::Ok
     }
 
-    fn remove_deadline(&mut self, at_ms: u64, client: &str) {
-        self.deadlines.remove_by(|(at, other)| (*at, &**other).cmp(&(at_ms, client)));
-    }
-
     /// Adds a claim whose client id has none.
     pub(crate) fn insert(&mut self, client: Arc<str>, claimed: Claimed) {
         debug_assert!(self.get(&client).is_none(), "{client:?} is claimed twice");
@@ -265,7 +278,7 @@ impl Sessions {
             self.persistent += 1;
             self.subscriptions += session.subs.len();
             if let Some(at) = session.deadline_ms() {
-                self.deadlines.replace_by((at, Arc::clone(&client)), Ord::cmp);
+                self.deadlines.insert(at, Arc::clone(&client));
             }
         }
         self.note_footprint(&client, Footprint::default(), claimed.footprint());
@@ -285,7 +298,7 @@ impl Sessions {
             self.persistent -= 1;
             self.subscriptions -= session.subs.len();
             if let Some(at) = session.deadline_ms() {
-                self.remove_deadline(at, client);
+                self.deadlines.remove(at, client);
             }
         }
         Some((key, claimed))
@@ -419,6 +432,10 @@ impl Sessions {
 
     /// Notes who is behind a claimed client id.
     pub(crate) fn set_login(&mut self, client: &str, login: &Login) {
+        let is_connected = self.get(client).is_some_and(|claimed| claimed.owner().is_some());
+        if self.logins.renew(client, login, is_connected) {
+            return;
+        }
         self.change_login(client, |this| {
             if let Some((client, claimed)) = this.claims.get_key_value(client) {
                 this.logins.set(client, login, claimed.owner().is_some());
@@ -432,7 +449,7 @@ impl Sessions {
 
     /// Clients with a deadline at or before the clock, the oldest first.
     pub(crate) fn due(&self, clock_ms: u64) -> impl Iterator<Item = &Arc<str>> {
-        self.deadlines.items().take_while(move |(at, _)| *at <= clock_ms).map(|(_, c)| c)
+        self.deadlines.due(clock_ms)
     }
 
     /// Clients of one shard whose owner's epoch has ended.
