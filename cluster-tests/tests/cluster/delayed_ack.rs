@@ -36,4 +36,29 @@ mod timing {
             }
         }
     }
+
+    /// The node tries delayed ACKs on a client that only sends.
+    #[test]
+    fn a_stream_of_publishes_never_waits_for_the_kernels_timer() {
+        let cluster = Cluster::start(1);
+        let (transport, topic) = (cluster.transports(1)[0], fresh("stream"));
+        let mut subscriber = Client::connect(transport, &Options::v5(&topic)).expect("CONNACK");
+        subscriber.subscribe(&[(&topic, 0)]).expect("SUBACK");
+        let longest = [(); 9].map(|()| {
+            let tcp = TcpStream::connect(transport.address()).expect("a socket");
+            let socket = tcp.try_clone().expect("a second handle");
+            let options = Options::v5(&fresh("nagle"));
+            let mut publisher =
+                Client::connect_over(tcp, transport, &options, tls::trusting()).expect("CONNACK");
+            socket.set_nodelay(false).expect("an option");
+            let times = [(); 25].map(|()| {
+                let began = Instant::now();
+                publisher.publish(&topic, "reading", 0).expect("sent");
+                subscriber.recv(Duration::from_secs(10)).expect("the reading");
+                began.elapsed()
+            });
+            quantile(&times, 1.0)
+        });
+        assert!(quantile(&longest, 0.5) < DELAYED, "{longest:?}");
+    }
 }

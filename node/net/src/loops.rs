@@ -197,7 +197,7 @@ impl Loop {
                 }
             }
             self.flush();
-            self.quick_acks.send();
+            self.quick_acks.send(self.now_ms);
             self.mailbox.drift.turn_ends();
         }
         self.close_remaining();
@@ -216,14 +216,9 @@ impl Loop {
         if busy {
             return Some(Duration::ZERO);
         }
-        let mut until_ms = self.drain_until_ms;
-        if let Some(next_ms) = self.accepts_at_ms() {
-            until_ms = Some(until_ms.map_or(next_ms, |ms| ms.min(next_ms)));
-        }
-        if !self.slots.is_empty() {
-            let next_ms = self.wheel.next_ms();
-            until_ms = Some(until_ms.map_or(next_ms, |ms| ms.min(next_ms)));
-        }
+        let check_ms = (!self.slots.is_empty()).then(|| self.wheel.next_ms());
+        let timers = [self.drain_until_ms, self.accepts_at_ms(), check_ms, self.quick_acks.sweeps_at_ms()];
+        let until_ms = timers.into_iter().flatten().min();
         // At least a millisecond, or the loop would wake up too early.
         until_ms.map(|ms| Duration::from_millis(ms.saturating_sub(self.clock_ms()).max(1)))
     }

@@ -117,6 +117,12 @@ impl TcpTransport {
         let _ = socket2::SockRef::from(&self.stream).set_tcp_quickack(true);
     }
 
+    /// Has the kernel acknowledge only every other segment, until [`Self::acknowledge`]. A failure only costs ACKs.
+    pub fn delay_acks(&self) {
+        #[cfg(all(target_os = "linux", not(feature = "in-memory")))]
+        let _ = socket2::SockRef::from(&self.stream).set_tcp_quickack(false);
+    }
+
     /// Whether the client has closed its side and there is nothing left to read.
     pub fn is_at_end(&self) -> bool {
         self.stream.peek(&mut [0]).is_ok_and(|read| read == 0)
