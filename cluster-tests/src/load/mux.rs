@@ -7,18 +7,24 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixListener, UnixStream};
+use std::time::Duration;
 
 use mio::{Interest, Registry, Token};
 
-/// The token of every [`Mux`] in its event queue. No connection ID is that large.
-pub const TOKEN: Token = Token(usize::MAX);
-
+/// The time between two turns of a thread that uses [`pause`].
+const TICK: Duration = Duration::from_millis(5);
 /// A frame begins with the connection ID and a tag, which is one of these or the length of the data.
 const HEADER_BYTES: usize = 8;
 const OPEN: u32 = u32::MAX;
 const CLOSE: u32 = u32::MAX - 1;
 /// Bounds the work of one turn.
 const READ_MAX_BYTES: u64 = 1 << 20;
+
+/// Waits for the next turn. At a million clients, a thread that woke for each event would spend most of its time on that.
+#[expect(clippy::disallowed_methods, reason = "a fixed tick batches the frames")]
+pub fn pause() {
+    std::thread::sleep(TICK);
+}
 
 /// An event of the connection with this ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,20 +78,23 @@ fn gateway(listener: SocketAddr) -> io::Result<unix::SocketAddr> {
 
 impl Mux {
     /// Connects to the gateway of an MQTT listener.
-    pub fn connect(listener: SocketAddr, registry: &Registry) -> io::Result<Self> {
-        Mux::new(UnixStream::connect_addr(&gateway(listener)?)?, registry)
+    pub fn connect(listener: SocketAddr) -> io::Result<Self> {
+        Mux::new(UnixStream::connect_addr(&gateway(listener)?)?)
     }
 
     /// Waits as the gateway of an MQTT listener until the clients connect.
-    pub fn accept(listener: SocketAddr, registry: &Registry) -> io::Result<Self> {
-        Mux::new(UnixListener::bind_addr(&gateway(listener)?)?.accept()?.0, registry)
+    pub fn accept(listener: SocketAddr) -> io::Result<Self> {
+        Mux::new(UnixListener::bind_addr(&gateway(listener)?)?.accept()?.0)
     }
 
-    fn new(socket: UnixStream, registry: &Registry) -> io::Result<Self> {
+    fn new(socket: UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
-        let mut socket = mio::net::UnixStream::from_std(socket);
-        registry.register(&mut socket, TOKEN, Interest::READABLE | Interest::WRITABLE)?;
+        let socket = mio::net::UnixStream::from_std(socket);
         Ok(Mux { socket, input: Vec::new(), output: VecDeque::new() })
+    }
+
+    pub(super) fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+        registry.register(&mut self.socket, token, Interest::READABLE | Interest::WRITABLE)
     }
 
     pub fn send(&mut self, frame: Frame) {
@@ -126,9 +135,8 @@ mod tests {
 
     #[test]
     fn frames_arrive_whole_and_in_order_before_the_end_of_the_stream() {
-        let poll = mio::Poll::new().expect("an event queue");
         let (mut near, far) = UnixStream::pair().expect("a socket pair");
-        let mut mux = Mux::new(far, poll.registry()).expect("registered");
+        let mut mux = Mux::new(far).expect("non-blocking");
         let frames = [Frame::Open(7), Frame::Data(7, b"packet"), Frame::Close(7)];
         let mut sent = VecDeque::new();
         frames.iter().for_each(|frame| frame.encode(&mut sent));

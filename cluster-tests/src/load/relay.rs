@@ -16,10 +16,12 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use super::frames::packet_length;
-use super::mux::{self, Frame, Mux};
+use super::mux::{Frame, Mux};
 use super::{Link, Run};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(10);
+/// The token of the clients' socket. No connection ID is that large.
+const MUX: Token = Token(usize::MAX);
 
 struct Connection {
     link: Link,
@@ -45,7 +47,8 @@ struct Relay {
 pub fn run(listener: SocketAddr, ca_file: &Path) -> io::Result<()> {
     let tls = tls_config(ca_file).map_err(io::Error::other)?;
     let poll = Poll::new()?;
-    let mux = Mux::accept(listener, poll.registry())?;
+    let mut mux = Mux::accept(listener)?;
+    mux.register(poll.registry(), MUX)?;
     let mut relay =
         Relay { listener, tls, run: Run::new(), poll, mux, connections: HashMap::new(), dialed: 0 };
     let mut events = Events::with_capacity(1024);
@@ -73,7 +76,7 @@ fn tls_config(ca_file: &Path) -> Result<Arc<ClientConfig>, Box<dyn std::error::E
 impl Relay {
     fn turn(&mut self, events: &mut Events) -> io::Result<()> {
         super::poll(&mut self.poll, events, POLL_TIMEOUT)?;
-        for event in events.iter().filter(|event| event.token() != mux::TOKEN) {
+        for event in events.iter().filter(|event| event.token() != MUX) {
             let id = event.token().0 as u32;
             if self.read(id).is_err() {
                 self.close(id);

@@ -13,7 +13,7 @@ use mio::event::Source;
 use mio::{Interest, Registry, Token};
 use parking_lot::Mutex;
 
-use super::mailbox::{Mailbox, ToLoop};
+use super::mailbox::Mailbox;
 
 /// The bits of a client's number that select its IP address. The others can tell its connections apart.
 pub const ADDRESS_MASK: u32 = 0x00ff_ffff;
@@ -26,6 +26,11 @@ thread_local!(static MAILBOX: RefCell<Option<Arc<Mailbox>>> = const { RefCell::n
 /// Tells the sockets that the calling thread registers from now on which loop to notify.
 pub(super) fn notify(mailbox: &Arc<Mailbox>) {
     MAILBOX.set(Some(mailbox.clone()));
+}
+
+/// Runs `work`, and wakes each event loop only once for all that the clients do in it.
+pub fn batch(work: impl FnOnce()) {
+    util::batch::batch_writes(work);
 }
 
 /// The event loop that has registered a socket.
@@ -43,7 +48,7 @@ impl Owner {
 
     fn notify(&self) {
         if let Some(mailbox) = &self.mailbox {
-            mailbox.post(ToLoop::Ready(self.token));
+            mailbox.report_ready(self.token);
         }
     }
 }

@@ -78,6 +78,13 @@ impl Mailbox {
         self.wake_after_batch();
     }
 
+    /// Reports an event of a socket in memory. The wake-up waits for the end of the caller's batch.
+    #[cfg(feature = "in-memory")]
+    pub fn report_ready(self: &Arc<Self>, token: Token) {
+        self.letters.lock().push(ToLoop::Ready(token));
+        self.wake_after_batch();
+    }
+
     /// Asks the loop to write the outbox of a connection. `false`: the caller is that loop.
     pub fn request_write(self: &Arc<Self>, token: Token) -> bool {
         if self.owner.get() == Some(&thread::current().id()) {

@@ -11,17 +11,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use cluster_tests::attack::Rng;
-use cluster_tests::load::mux::{Frame, Mux};
+use cluster_tests::load::mux::{self, Frame, Mux};
 use cluster_tests::load::{Credentials, PAYLOAD};
 use cluster_tests::mqtt::{self, AckKind, Options, Packet, Props, Publish, Version};
 use cluster_tests::worker::Worker;
-use mio::{Events, Poll, Registry};
 
 use super::wills::{Attempt, Millis, Verdict, Wills};
 
 /// A connection ID has the client in these low bits, which select its IP address, and its attempt in the others.
 const CLIENT_BITS: u32 = 24;
-const TICK: Duration = Duration::from_millis(10);
 /// How often to look for the gateway of a node that is down.
 const GATEWAY_RETRY_MS: Millis = 100;
 /// Clients that wait for their first CONNACK or SUBACK at once. Reconnects have no such limit.
@@ -131,7 +129,6 @@ pub struct Fleet {
     gateways: Vec<Gateway>,
     /// Clients connect to this many of the gateways.
     pub open_nodes: usize,
-    registry: Registry,
     began: Instant,
     now: Millis,
     /// When each disconnected client dials.
@@ -155,19 +152,16 @@ pub struct Handle(Arc<Mutex<Fleet>>);
 
 impl Handle {
     /// Starts a fleet that has no clients yet. It runs until the worker is dropped.
-    pub fn start(keep_alive: Duration) -> io::Result<(Self, Worker<()>)> {
-        let mut poll = Poll::new()?;
-        let handle = Handle(Arc::new(Mutex::new(Fleet::new(poll.registry().try_clone()?, keep_alive))));
+    pub fn start(keep_alive: Duration) -> (Self, Worker<()>) {
+        let handle = Handle(Arc::new(Mutex::new(Fleet::new(keep_alive))));
         let fleet = handle.clone();
         let thread = Worker::spawn(move |stop| {
-            let mut events = Events::with_capacity(16);
             while !stop.is_requested() {
-                // A turn looks at every socket, so neither the events nor an interruption matter.
-                let _ = poll.poll(&mut events, Some(TICK));
+                mux::pause();
                 fleet.lock().turn();
             }
         });
-        Ok((handle, thread))
+        (handle, thread)
     }
 
     /// Pauses the clients while the guard is held.
@@ -177,13 +171,12 @@ impl Handle {
 }
 
 impl Fleet {
-    fn new(registry: Registry, keep_alive: Duration) -> Self {
+    fn new(keep_alive: Duration) -> Self {
         Fleet {
             clients: Vec::new(),
             credentials: Vec::new(),
             gateways: Vec::new(),
             open_nodes: 0,
-            registry,
             began: Instant::now(),
             now: 0,
             dials: BinaryHeap::new(),
@@ -286,7 +279,7 @@ impl Fleet {
         let Some(mux) = &mut gateway.mux else {
             if self.now >= gateway.retry_at {
                 gateway.retry_at = self.now + GATEWAY_RETRY_MS;
-                gateway.mux = Mux::connect(gateway.listener, &self.registry).ok();
+                gateway.mux = Mux::connect(gateway.listener).ok();
             }
             return Ok(());
         };

@@ -22,6 +22,8 @@ use super::{Failures, Output, at_least, duration};
 use rig::{Disrupts, Report, Rig};
 
 const RECONNECT_TARGET: Duration = Duration::from_secs(60);
+/// The default of `cluster.failover_promise_ms`.
+const FIRST_WILL_TARGET: Duration = Duration::from_secs(3);
 /// A message that has not arrived this long after the traffic has ended is lost.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The bystander is anonymous, and its topic has one level.
@@ -55,7 +57,7 @@ enum Step {
     Scale,
     /// SIGKILL to the leader, which restarts once its clients are back.
     Kill,
-    /// SIGTERM to each node in turn.
+    /// Each node in turn is drained, and gets SIGTERM.
     Restart,
 }
 
@@ -80,9 +82,9 @@ pub struct Args {
     /// Clients per second that the rebalance and the drain disconnect.
     #[arg(long, default_value_t = 5_000, value_parser = at_least(1))]
     rate: usize,
-    /// Target for the last will after the kill, in seconds. The default is that of cluster.failover_promise_ms.
-    #[arg(long, default_value = "3", value_parser = duration)]
-    wills_within: Duration,
+    /// Restart the nodes without draining them first.
+    #[arg(long)]
+    no_drain: bool,
     /// One run for each, side by side. With tls, --write fills the calibration section.
     #[arg(long, value_delimiter = ',', default_value = "in-process")]
     transport: Vec<Transport>,
@@ -141,10 +143,10 @@ fn measure(args: &Args, transport: Transport) -> io::Result<Report> {
         tools::scale(&mut rig, args.rate)?;
     }
     if runs(Step::Kill) {
-        kill_leader(&mut rig, args.wills_within);
+        kill_leader(&mut rig);
     }
     if runs(Step::Restart) {
-        (1..=args.nodes).for_each(|node| restart(&mut rig, node));
+        (1..=args.nodes).for_each(|node| restart(&mut rig, node, args));
     }
     check_ledger(&mut rig);
     Ok(rig.report)
@@ -225,7 +227,7 @@ impl Displaced {
     }
 }
 
-fn kill_leader(rig: &mut Rig, will_target: Duration) {
+fn kill_leader(rig: &mut Rig) {
     rig.until("there is a leader", |rig| rig.leader().is_some());
     let Some(leader) = rig.leader() else { return };
     rig.fleet.lock().move_backend_from(leader - 1);
@@ -250,8 +252,8 @@ fn kill_leader(rig: &mut Rig, will_target: Duration) {
     drop(fleet);
     let after = |share| Duration::from_millis(quantile(&arrivals, share).saturating_sub(killed_at).into());
     rig.report.figure("kill: wills without a delay", thousands(arrivals.len() as u64));
-    rig.report.figure("kill: time to the first will", seconds(after(0.0)));
-    rig.report.timed("kill: time to the last will", after(1.0), will_target);
+    rig.report.timed("kill: time to the first will", after(0.0), FIRST_WILL_TARGET);
+    rig.report.timed("kill: time to the last will", after(1.0), RECONNECT_TARGET);
     rig.end(phase, &latencies);
 
     rig.phase("start the killed node", Disrupts::Node(leader), |rig| {
@@ -261,10 +263,13 @@ fn kill_leader(rig: &mut Rig, will_target: Duration) {
     });
 }
 
-fn restart(rig: &mut Rig, node: usize) {
+fn restart(rig: &mut Rig, node: usize, args: &Args) {
     let name = format!("restart n{node}");
     rig.phase(&name, Disrupts::Node(node), |rig| {
         let displaced = Displaced::on(rig, node);
+        if !args.no_drain {
+            tools::drain(rig, node, args.rate, &format!("{name}: `node drain`"));
+        }
         rig.stop(node, "TERM");
         let stopped = seconds(displaced.since.elapsed());
         rig.restart(node);

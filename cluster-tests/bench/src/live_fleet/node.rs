@@ -1,22 +1,17 @@
 //! A node process with the in-process transport, and the gateway thread through which the fleet reaches it.
 
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use cluster_tests::load::mux::{Frame, Mux};
+use cluster_tests::load::mux::{self, Frame, Mux};
 use config::Sources;
-use mio::{Events, Poll};
-use net::in_memory::{Clients, Connection};
+use net::in_memory::{self, Clients, Connection};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use server::{Allocator, Configuration};
 use tokio::signal::unix::{SignalKind, signal};
-
-/// How long the node's output may wait for the gateway. Waking it for each packet would cost more than the packet.
-const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The options of `rookery serve` that the harness uses.
 #[derive(clap::Args)]
@@ -73,40 +68,48 @@ impl Clients for Outbox {
 }
 
 fn gateway(listener: SocketAddr) -> io::Result<()> {
-    let mut poll = Poll::new()?;
-    let mut events = Events::with_capacity(1);
-    let mut mux = Mux::accept(listener, poll.registry())?;
-    let outbox = Arc::new(Outbox::default());
-    let mut connections = HashMap::new();
+    let mut clients = Mux::accept(listener)?;
+    let mut gateway = Gateway { listener, outbox: Arc::default(), connections: HashMap::new() };
     loop {
-        match poll.poll(&mut events, Some(FLUSH_INTERVAL)) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            result => result?,
-        }
-        let received = mux.receive()?;
+        mux::pause();
+        let received = clients.receive()?;
         let mut rest = &received[..];
-        while let Some(frame) = Frame::take(&mut rest) {
-            match frame {
-                Frame::Open(id) => {
-                    let connection = Connection::new(id, outbox.clone());
-                    match connection.connect(listener) {
-                        Ok(()) => drop(connections.insert(id, connection)),
-                        Err(_) => outbox.ended(id),
-                    }
+        in_memory::batch(|| {
+            while let Some(frame) = Frame::take(&mut rest) {
+                gateway.handle(frame);
+            }
+        });
+        clients.output.append(&mut gateway.outbox.lock());
+        clients.flush()?;
+    }
+}
+
+struct Gateway {
+    listener: SocketAddr,
+    outbox: Arc<Outbox>,
+    connections: HashMap<u32, Connection>,
+}
+
+impl Gateway {
+    fn handle(&mut self, frame: Frame) {
+        match frame {
+            Frame::Open(id) => {
+                let connection = Connection::new(id, self.outbox.clone());
+                match connection.connect(self.listener) {
+                    Ok(()) => drop(self.connections.insert(id, connection)),
+                    Err(_) => self.outbox.ended(id),
                 }
-                Frame::Data(id, packets) => {
-                    if let Some(connection) = connections.get(&id) {
-                        connection.send(packets);
-                    }
+            }
+            Frame::Data(id, packets) => {
+                if let Some(connection) = self.connections.get(&id) {
+                    connection.send(packets);
                 }
-                Frame::Close(id) => {
-                    if let Some(connection) = connections.remove(&id) {
-                        connection.close();
-                    }
+            }
+            Frame::Close(id) => {
+                if let Some(connection) = self.connections.remove(&id) {
+                    connection.close();
                 }
             }
         }
-        mux.output.append(&mut outbox.lock());
-        mux.flush()?;
     }
 }

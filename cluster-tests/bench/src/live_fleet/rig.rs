@@ -159,7 +159,7 @@ impl Rig {
         let setup =
             Setup { binary, settings: args.set.clone(), log_dir: args.logs.clone(), ..Setup::default() };
         let cluster = Cluster::set_up(args.nodes, setup).map_err(io::Error::other)?;
-        let (fleet, thread) = Handle::start(Duration::from_secs(args.keep_alive.into()))?;
+        let (fleet, thread) = Handle::start(Duration::from_secs(args.keep_alive.into()));
         let mut rig = Rig {
             fleet,
             _fleet_thread: thread,

@@ -136,10 +136,14 @@ pub fn backup(rig: &mut Rig) {
     });
 }
 
+pub fn drain(rig: &mut Rig, node: usize, rate: usize, title: &str) {
+    let api = rig.cluster.api(node);
+    report(rig, title, || cli::run_json(api, &["node", "drain", "--rate", &rate.to_string()], ""));
+}
+
 /// Adds a node, moves its share of the clients to it and away again, and removes it.
 pub fn scale(rig: &mut Rig, rate: usize) -> io::Result<()> {
     let api = rig.cluster.api(1);
-    let rate = rate.to_string();
     let added = rig.cluster.spawn_like(1);
     let added_api = rig.cluster.api(added);
     rig.add(added)?;
@@ -151,15 +155,14 @@ pub fn scale(rig: &mut Rig, rate: usize) -> io::Result<()> {
     });
     rig.phase("rebalance", Disrupts::Clients, |rig| {
         let title = format!("`cluster rebalance --rate {rate}`");
-        report(rig, &title, || cli::cluster(api, &["rebalance", "--rate", &rate]));
+        report(rig, &title, || cli::cluster(api, &["rebalance", "--rate", &rate.to_string()]));
         rig.settle();
         let ready = Vec::from_iter(rig.fleet.lock().counters.ready.iter().map(usize::to_string));
         rig.report.figure("clients per node after the rebalance", ready.join(" / "));
     });
     rig.phase("drain and leave", Disrupts::Node(added), |rig| {
         rig.fleet.lock().open_nodes = added - 1;
-        let title = format!("`node drain --rate {rate}`");
-        report(rig, &title, || cli::run_json(added_api, &["node", "drain", "--rate", &rate], ""));
+        drain(rig, added, rate, &format!("`node drain --rate {rate}`"));
         rig.settle();
         report(rig, "`cluster leave`", || cli::leave(added_api));
         rig.stop(added, "TERM");
