@@ -171,7 +171,9 @@ for (kind, count) in counts { to.set_of([kind.as_str()], count); }
         "rookery_memory_bytes",
         "Resident memory as measured by the overload controller",
         |node, to| {
-            to.set(node.overload().memory_bytes().0);
+            // The controller starts with the listeners, after the node has caught up.
+            let sampled = Some(node.overload().memory_bytes().0).filter(|bytes| *bytes > 0);
+            to.set(sampled.or_else(server::resident_bytes).unwrap_or(0));
         },
     ),
     Entry::gauge("rookery_memory_limit_bytes", "Memory limit of this node; 0 if unknown", |node, to| {
