@@ -133,8 +133,8 @@ pub use jobs::ids::IdRanges;
 pub use jobs::{Assignment, JobId, Lease};
 pub use limits::DelayedLimit;
 pub use listing::{
-    CLIENT_SHARDS, SettingsTable, Span, Walked, rank, scan_clients, sorted_settings, walk_clients,
-    walk_routes, walk_settings,
+    CLIENT_SHARDS, SettingsTable, Span, Walked, rank, scan_clients, scan_logins, sorted_settings,
+    walk_clients, walk_routes, walk_settings,
 };
 pub use machine::State;
 pub use machine::applying::Applying;

@@ -147,6 +147,8 @@ fn freeze_clients(state: &State, shard: usize) -> (FrozenShard<Claimed>, Listing
 pub const CLIENT_SHARDS: usize = CowMap::<()>::shards();
 /// Clients that a scan loads into the cache together.
 const SCAN_BATCH: usize = 64;
+/// Logins that one step of [`scan_logins`] examines.
+const LOGIN_BATCH: usize = 512;
 
 /// Visits the client ids of one shard in no particular order, which is cheaper than [`walk_clients`]. The lock
 /// `state` is released first.
@@ -157,11 +159,31 @@ pub fn scan_clients(state: impl Deref<Target = State>, shard: usize, mut visit: 
     for batch in entries.chunks(SCAN_BATCH) {
         // Tight loops, in which the cache misses overlap.
         touch(batch.iter().map(|(client, _)| -> &str { client }));
-        std::hint::black_box(batch.iter().filter_map(|(_, claimed)| claimed.owner()).count());
+        let owned = batch.iter().filter(|(_, claimed)| claimed.owner().is_some());
+        std::hint::black_box(owned.map(|(_, claimed)| claimed.incarnation()).max());
         for (client, claimed) in batch {
             visit(&listed(&context, client, claimed));
         }
     }
+}
+
+/// One bounded step of a scan of the connected clients that have a user, or this `user`. `wanted` gets the user and the
+/// client id. Begin with an empty `from`, and continue with the result until that is `None`.
+pub fn scan_logins(
+    state: &State,
+    user: Option<&str>,
+    from: &str,
+    wanted: impl Fn(&str, &str) -> bool,
+    mut visit: impl FnMut(&Listed<'_>),
+) -> Option<String> {
+    state.sessions.logins().visit_connected(user, from, LOGIN_BATCH, |user, client| {
+        if wanted(user, client)
+            && let Some((client, claimed)) = state.sessions.claims().get_key_value(client)
+            && let Some(owner) = claimed.owner().and_then(|epoch_id| state.cluster.nodes.up(epoch_id))
+        {
+            visit(&Listed::new(client, claimed, Some(owner), &state.queues.feeds));
+        }
+    })
 }
 
 /// Visits client ids, see [`LISTING_VISITS_MAX`]. `state` locks the state; it is called once per shard.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use util::heap;
 
-use crate::cow::CowMap;
+use crate::cow::{CowMap, touch};
 use crate::limits::DEVICES_MAX;
 
 /// Ends the parts of a key: MQTT allows it in no name.
@@ -172,6 +172,29 @@ impl Logins {
         let page = keys.by_ref().take(max).filter_map(parse);
         let page = page.map(|found| (found.client.into(), found.device.into())).collect();
         (page, keys.next().map(Into::into))
+    }
+
+    /// Visits the user and client id of the connected clients among `max` keys from `from` on, of one `user` or of all.
+    /// Returns the key to continue from; `None`: there are no more.
+    pub(crate) fn visit_connected(
+        &self,
+        user: Option<&str>,
+        from: &str,
+        max: usize,
+        mut visit: impl FnMut(&str, &str),
+    ) -> Option<String> {
+        let prefix = user.map_or_else(String::new, |user| format!("{user}{END}{CONNECTED}"));
+        let range = (Bound::Included(from.max(prefix.as_str())), Bound::Unbounded);
+        let keys = self.by_user.range::<str, _>(range).map(|key| -> &str { key });
+        let mut keys = keys.take_while(|key| key.starts_with(prefix.as_str()));
+        let batch: Vec<&str> = keys.by_ref().take(max).collect();
+        touch(batch.iter().copied());
+        for (user, rest) in batch.iter().filter_map(|key| key.split_once(END)) {
+            if let Some(found) = parse(rest).filter(|found| found.connected) {
+                visit(user, found.client);
+            }
+        }
+        keys.next().map(str::to_owned)
     }
 
     fn from(&self, user: &str, first: String) -> impl Iterator<Item = ClientOfUser<'_>> {

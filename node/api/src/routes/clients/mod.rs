@@ -84,6 +84,9 @@ pub async fn list(
             .await
             .map(|page| view.json(page));
     }
+    if let Some(page) = ordered::page_of_user(&node, &filter, cursor.as_deref(), limit).await? {
+        return Ok(view.json(page));
+    }
     let began = env::now();
     let mut found = page(&node, &filter, Span::after(cursor), limit).await?;
     while let Some(next) = found.next.clone().filter(|_| found.clients.len() < limit)
@@ -155,6 +158,18 @@ impl Wanted {
     /// Whether only the clients' nodes can apply the filter.
     fn is_about_connections(&self) -> bool {
         self.network.is_some() || self.filter.user.is_some() || self.filter.search.is_some()
+    }
+
+    /// Whether the filter concerns addresses. The rest can be decided from the replicated logins.
+    fn is_about_addresses(&self) -> bool {
+        self.network.is_some() || self.filter.search.as_deref().is_some_and(may_be_in_address)
+    }
+
+    /// As [`Self::admits_connection`], unless the filter is about addresses.
+    fn admits_login(&self, user: &str, client: &str) -> bool {
+        let is_found = |text| self.name_contains(user, text) || self.name_contains(client, text);
+        self.filter.user.as_deref().is_none_or(|wanted| wanted == user)
+            && self.filter.search.as_deref().is_none_or(is_found)
     }
 
     /// A tenant's prefix is no part of the name that is searched.
@@ -436,9 +451,23 @@ async fn scan_step(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use state::rank;
 
     use crate::testing::{Here, call};
+
+    /// The IDs on all pages of a listing.
+    async fn listed_ids(here: &Here, query: &str) -> Vec<String> {
+        let mut ids = Vec::new();
+        let mut cursor = Some(String::new());
+        while let Some(after) = cursor {
+            let (_, page) = call("GET", format!("/api/v1/clients?{query}{after}")).send(here).await;
+            let clients = page["clients"].as_array().unwrap();
+            ids.extend(clients.iter().map(|client| client["id"].as_str().unwrap().to_owned()));
+            cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
+        }
+        ids
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn matches_by_id_and_by_connection_are_listed_once_and_in_order() {
@@ -450,14 +479,37 @@ mod tests {
         }
         ids.sort_by_key(|id| rank(id));
         for query in ["search=127.0&limit=1", "search=127.0&limit=9", "address=127.0.0.0/8&limit=2"] {
-            let mut listed = Vec::new();
-            let mut cursor = Some(String::new());
-            while let Some(after) = cursor {
-                let (_, page) = call("GET", format!("/api/v1/clients?{query}{after}")).send(&here).await;
-                listed.extend(page["clients"].as_array().unwrap().iter().map(|client| client["id"].clone()));
-                cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
+            assert_eq!(listed_ids(&here, query).await, ids, "{query}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn clients_are_found_by_their_user() {
+        let here = Here::serving().await;
+        for user in ["ann", "anna"] {
+            let add = call("PUT", format!("/api/v1/users/{user}")).json(&json!({ "password": "secret" }));
+            assert!(add.status(&here).await < 300);
+        }
+        let rules = json!({ "rules": ["allow any #"] });
+        let (status, answer) = call("PUT", "/api/v1/rules").json(&rules).text(&here).await;
+        assert!(status < 300, "{answer}");
+        let mut sockets = Vec::new();
+        for (user, id) in [("ann", "x"), ("ann", "y"), ("ann", "ann-z"), ("anna", "w")] {
+            sockets.push(here.connect_as(Some((user, "secret")), id, "t").await);
+        }
+        for (filter, expected) in [
+            ("user=ann", &["ann-z", "x", "y"][..]),
+            ("user=ann&search=y", &["y"]),
+            ("user=an", &[]),
+            ("user=ann&connected=false", &[]),
+            ("search=nn", &["ann-z", "w", "x", "y"]),
+            ("search=nna", &["w"]),
+        ] {
+            for order in ["", "&order=id"] {
+                let mut listed = listed_ids(&here, &format!("{filter}{order}&limit=2")).await;
+                listed.sort();
+                assert_eq!(listed, expected, "{filter}{order}");
             }
-            assert_eq!(listed, ids, "{query}");
         }
     }
 }

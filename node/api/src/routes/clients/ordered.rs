@@ -1,5 +1,5 @@
 //! Sorted client listings with a total. There is no index: each page scans all client IDs and keeps the first matches
-//! after the cursor. The sort keys are replicated, so other nodes scan only for filters on users and addresses.
+//! after the cursor. The sort keys are replicated, so other nodes scan only for filters on addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use broker::CONSUMER_PREFIX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use server::{Member, Node};
-use state::{CLIENT_SHARDS, Listed, NodeId, scan_clients};
+use state::{CLIENT_SHARDS, Listed, NodeId, rank, scan_clients, scan_logins};
 use tokio::sync::Semaphore;
 use util::env::{self, Instant};
 
@@ -23,6 +23,8 @@ use crate::members::{Names, member_of};
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Scans run in steps, so that a node responds within the inquiry timeout and a cancelled request stops scanning.
 const STEP_BUDGET: Duration = Duration::from_millis(50);
+/// A user with more connections than this is listed by a scan of all clients, which then fills its pages quickly.
+const USER_CLIENTS_MAX: usize = 16_384;
 /// Limits all scans together to one core.
 static SCAN_PERMITS: Semaphore = Semaphore::const_new(1);
 
@@ -76,13 +78,15 @@ impl Scan {
     }
 }
 
-/// Which matches a scan finds. The two sets are disjoint, so their counts add up.
+/// Which matches a scan finds. The first set is disjoint from the others, so their counts add up.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum ScanSource {
     /// Clients that match by their replicated state alone.
     State,
     /// The scanning node's clients that match only by their connection.
     Connections,
+    /// The clients of all nodes that match only by their user. A node asks only itself for these.
+    Logins,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -137,38 +141,118 @@ pub async fn step_here(
     resume: Option<String>,
 ) -> Option<ScanStep> {
     let wanted = Wanted::new(&member, &scan.filter).ok()?;
-    let mut shard: usize = resume.map_or(Ok(0), |shard| shard.parse()).ok()?;
     let permit = SCAN_PERMITS.acquire().await.ok()?;
     env::blocking(move || {
         let _permit = permit;
         let deadline = env::now() + STEP_BUDGET;
         let mut matches = Matches::default();
-        while shard < CLIENT_SHARDS && env::now() < deadline {
-            scan_clients(member.broker.state(), shard, |client| {
-                if is_match(&member, &wanted, source, client) {
-                    matches.add(scan.order.rank(client), client.client, &scan);
+        let mut add = |client: &Listed<'_>| matches.add(scan.order.rank(client), client.client, &scan);
+        let mut next = Some(resume.unwrap_or_default());
+        while env::now() < deadline
+            && let Some(from) = &next
+        {
+            next = match source {
+                ScanSource::State => {
+                    scan_shard(&member, from, |client| wanted.admits_unseen(client.client), &wanted, &mut add)
                 }
-            });
-            shard += 1;
+                ScanSource::Connections => {
+                    let is_match = |client: &Listed<'_>| matches_by_connection(&member, &wanted, client);
+                    scan_shard(&member, from, is_match, &wanted, &mut add)
+                }
+                ScanSource::Logins => scan_login_batch(&member, from, &wanted, &mut add),
+            };
         }
         matches.truncate(scan.limit);
-        Some((matches, (shard < CLIENT_SHARDS).then(|| shard.to_string())))
+        Some((matches, next))
     })
     .await
 }
 
-fn is_match(member: &Member, wanted: &Wanted, source: ScanSource, client: &Listed<'_>) -> bool {
-    let is_listed = || wanted.admits(client) && !client.client.starts_with(CONSUMER_PREFIX);
-    match source {
-        ScanSource::State => is_listed() && wanted.admits_unseen(client.client),
-        ScanSource::Connections => {
-            let connection = || member.broker.clients().owner(client.client, client.incarnation());
-            client.owner.is_some_and(|(owner, _)| owner == member.id())
-                && is_listed()
-                && !wanted.admits_unseen(client.client)
-                && connection().is_some_and(|conn| wanted.admits_connection(&conn))
+/// Scans the shard whose number is `from`, or the first if that is empty. Returns the next one.
+fn scan_shard(
+    member: &Member,
+    from: &str,
+    is_match: impl Fn(&Listed<'_>) -> bool,
+    wanted: &Wanted,
+    add: &mut impl FnMut(&Listed<'_>),
+) -> Option<String> {
+    let shard = from.parse().unwrap_or(0_usize).min(CLIENT_SHARDS - 1);
+    scan_clients(member.broker.state(), shard, |client| {
+        if is_match(client) && wanted.admits(client) && !client.client.starts_with(CONSUMER_PREFIX) {
+            add(client);
         }
+    });
+    (shard + 1 < CLIENT_SHARDS).then(|| (shard + 1).to_string())
+}
+
+fn matches_by_connection(member: &Member, wanted: &Wanted, client: &Listed<'_>) -> bool {
+    let connection = || member.broker.clients().owner(client.client, client.incarnation());
+    client.owner.is_some_and(|(owner, _)| owner == member.id())
+        && !wanted.admits_unseen(client.client)
+        && connection().is_some_and(|conn| wanted.admits_connection(&conn))
+}
+
+/// Scans the logins from `from` on, under one lock of the state. Returns where to continue.
+fn scan_login_batch(
+    member: &Member,
+    from: &str,
+    wanted: &Wanted,
+    add: &mut impl FnMut(&Listed<'_>),
+) -> Option<String> {
+    let is_match =
+        |user: &str, client: &str| !wanted.admits_unseen(client) && wanted.admits_login(user, client);
+    scan_logins(&member.broker.state(), wanted.filter.user.as_deref(), from, is_match, |client| {
+        if wanted.admits(client) && !client.client.starts_with(CONSUMER_PREFIX) {
+            add(client);
+        }
+    })
+}
+
+/// The matching clients of the filter's user, keyed in the order of the unsorted listing. `None`: there are too many.
+fn clients_of_user(member: &Member, wanted: &Wanted) -> Option<BTreeSet<SortKey>> {
+    let mut keys = BTreeSet::new();
+    let mut next = Some(String::new());
+    while let Some(from) = next {
+        if keys.len() > USER_CLIENTS_MAX {
+            return None;
+        }
+        let mut add = |client: &Listed<'_>| {
+            let (shard, _) = rank(client.client);
+            keys.insert((shard as u64, client.client.clone()));
+        };
+        next = scan_login_batch(member, &from, wanted, &mut add);
     }
+    Some(keys)
+}
+
+/// A page of the unsorted listing, from the index of logins. `None`: the filter names no user, or needs a scan.
+pub async fn page_of_user(
+    node: &Arc<Node>,
+    filter: &ClientFilter,
+    cursor: Option<&str>,
+    limit: usize,
+) -> Result<Option<ClientPage>, ApiError> {
+    let member = member_of(node)?;
+    let wanted = Wanted::new(&member, filter)?;
+    if filter.user.is_none() || wanted.is_about_addresses() {
+        return Ok(None);
+    }
+    let scanned = member.clone();
+    let Some(mut keys) = env::blocking(move || clients_of_user(&scanned, &wanted)).await else {
+        return Ok(None);
+    };
+    keys.retain(|(_, id)| cursor.is_none_or(|cursor| rank(cursor) < rank(id)));
+    let after_cursor = keys.len();
+    let mut budget = PageBudget::new(limit);
+    keys.retain(|(_, id)| budget.take(id.len()));
+    let has_more = keys.len() < after_cursor;
+    let next = if has_more { keys.last().map(|(_, id)| id.to_string()) } else { None };
+    let names = Names::new(&member);
+    let mut unanswered = BTreeSet::new();
+    let mut clients = describe(node, &member, &names, &keys, &mut unanswered).await;
+    // As in a scan, a client is listed only if its node confirms the connection.
+    clients.retain(|client| client.connection.protocol.is_some());
+    Ok(Some(ClientPage { clients, next, unanswered: names.of_all(unanswered), total: None }))
 }
 
 #[derive(Debug, PartialEq)]
@@ -205,8 +289,12 @@ pub async fn page(node: &Arc<Node>, mut scan: Scan) -> Result<ClientPage, ApiErr
     scan.filter.node = wanted.node.map(|id| format!("{id:016x}"));
     let mut sources = vec![(node.id(), ScanSource::State)];
     if wanted.is_about_connections() && scan.filter.connected != Some(false) {
-        let owners = names.0.keys().filter(|id| wanted.node.is_none_or(|only| only == **id));
-        sources.extend(owners.map(|id| (*id, ScanSource::Connections)));
+        if wanted.is_about_addresses() {
+            let owners = names.0.keys().filter(|id| wanted.node.is_none_or(|only| only == **id));
+            sources.extend(owners.map(|id| (*id, ScanSource::Connections)));
+        } else {
+            sources.push((node.id(), ScanSource::Logins));
+        }
     }
     let (scan, deadline) = (&scan, env::now() + SCAN_TIMEOUT);
     let scans = sources.into_iter().map(|(id, source)| async move {
