@@ -22,6 +22,7 @@ const texts: typeof en = {
     peer_unreachable: '节点间不可达',
     node_lags: '节点滞后',
     clock_skew: '时钟偏差',
+    downtime_unknown: '停机时长未知',
     timestamps_ahead: '时间戳超前',
     disk_full: '磁盘已满',
     disk_low: '磁盘空间不足',

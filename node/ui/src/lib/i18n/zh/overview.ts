@@ -81,6 +81,10 @@ const texts: typeof en = {
       `${node} 的时钟比其他节点${(value ?? 0) > 0 ? '快' : '慢'} ${Math.abs(value ?? 0).toFixed(1)} 秒`,
       '请检查其时间同步，例如使用 `timedatectl` 或 `chronyc tracking`',
     ],
+    downtime_unknown: ({ node }) => [
+      `${node} 开机后的日期不可信，暂不为客户端提供服务`,
+      '如果日期有误，请更正；如果日期正确，请按该节点日志中的提示操作',
+    ],
     timestamps_ahead: ({ value }) => [
       `时钟被回拨，流的时间戳比当前时间超前 ${Math.round(value ?? 0)} 秒`,
       '在时间追上或所有流清空之前，请按偏移量而不是按时间回放',
