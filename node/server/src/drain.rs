@@ -42,7 +42,8 @@ impl RemainingClients {
 
     /// Disconnects as many clients as the rate allows now. Returns how long to wait for the next.
     fn step(&mut self, drain: Drain) -> Duration {
-        let Some(rate) = Rate::new(drain.rate_per_s.into(), BURST_MS) else { return POLL_INTERVAL };
+        let rate_per_s = drain.rate_per_s.min(self.broker.node.log.disconnect_rate_max());
+        let Some(rate) = Rate::new(rate_per_s.into(), BURST_MS) else { return POLL_INTERVAL };
         if self.waiting.is_empty() {
             self.waiting = self.broker.clients().all();
             self.waiting.retain(|conn| !conn.is_closing());

@@ -191,6 +191,7 @@ impl Rebalancer {
         while (left > 0 && !candidates.is_empty()) || !closing.is_empty() {
             tokio::time::sleep(STEP_INTERVAL).await;
             let Some(ShedOrder { interval, .. }) = self.order(id) else { break };
+            let interval = interval.max(self.shortest_interval());
             let now = env::now();
             credit = (credit + now.saturating_duration_since(stepped_at)).min(interval + BURST);
             stepped_at = now;
@@ -216,6 +217,12 @@ impl Rebalancer {
             }
         }
         report(unreported, true);
+    }
+
+    /// The time between two disconnects at which the log keeps up, if all other nodes shed clients too.
+    fn shortest_interval(&self) -> Duration {
+        let shedding = self.node.live_peers().len().max(1);
+        Duration::from_secs(shedding as u64) / self.node.log.disconnect_rate_max()
     }
 
     fn owns(&self, client: &str, incarnation: Incarnation) -> bool {

@@ -36,6 +36,10 @@ use crate::pacing::{Cost, Lane, Pacer, Permit, Ticket};
 
 /// How long [`Log::catch_up`] waits.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The releases of a drain or a rebalance that are in flight on average.
+const DISCONNECTS_PER_COMMIT: f64 = 128.0;
+/// Lets a drain end under any load.
+const DISCONNECT_RATE_MIN: u32 = 250;
 
 /// Why an operator's change failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -354,6 +358,16 @@ impl Log {
     /// Whether commands that can be refused should be.
     pub(crate) fn is_congested(&self) -> bool {
         self.link.proposer.is_congested()
+    }
+
+    /// How many clients per second a drain or a rebalance may disconnect now. Releases do not wait for a turn, so beyond
+    /// the log's capacity they would starve publishes and reconnects. A planned stop has a deadline, and is not limited.
+    pub fn disconnect_rate_max(&self) -> u32 {
+        if self.link.is_stopping.load(Ordering::Acquire) {
+            return u32::MAX;
+        }
+        let rate = DISCONNECTS_PER_COMMIT / self.link.proposer.load().commit_latency.as_secs_f64();
+        (rate as u32).max(DISCONNECT_RATE_MIN)
     }
 
     /// Whether bulk publishers should pause.

@@ -79,6 +79,7 @@ impl Propose for Hand {
             fill: waiting as f64 / QUEUE_COMMANDS as f64,
             apply_ms: waiting as u32 * commands.ms_each,
             is_backlogged: false,
+            commit_latency: Duration::from_millis(commands.ms_each.into()),
         }
     }
 

@@ -164,6 +164,19 @@ async fn light_releases_take_no_place_in_the_queue_of_a_slow_log() {
 }
 
 #[tokio::test]
+async fn planned_disconnects_slow_down_with_the_log_unless_the_node_stops() {
+    let bench = Bench::without_network(1).await;
+    let node = &bench.broker(A).node;
+    let rates = [0, 125, 10_000].map(|commit_ms| {
+        bench.set_apply_ms(A, commit_ms);
+        node.log.disconnect_rate_max()
+    });
+    assert_eq!(rates, [u32::MAX, 1_024, 250]);
+    node.stop();
+    assert_eq!(node.log.disconnect_rate_max(), u32::MAX);
+}
+
+#[tokio::test]
 async fn a_command_that_waits_is_abandoned_with_its_epoch() {
     let mut bench = Bench::without_network(1).await;
     let broker = bench.broker(A).clone();

@@ -92,6 +92,7 @@ pub struct ProposalQueue {
     /// Time from making a pack to applying it.
     commits: Durations,
     pub apply_time: ApplyTime,
+    pub last_latency: Duration,
 }
 
 /// Commands that will be one pack.
@@ -152,6 +153,7 @@ impl ProposalQueue {
             last_progress: None,
             commits: Durations::default(),
             apply_time: ApplyTime::default(),
+            last_latency: Duration::ZERO,
         }
     }
 
@@ -449,6 +451,7 @@ impl ProposalQueue {
         self.last_refused = None;
         let latency = now.saturating_duration_since(sent.sealed);
         self.commits.observe(latency);
+        self.last_latency = latency;
         self.window.applied(sent.flight, latency);
         self.awaited = sent.waiters.len();
         self.is_trickle = sent.waiters.len() < TRICKLE_COMMANDS;

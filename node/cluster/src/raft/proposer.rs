@@ -315,6 +315,7 @@ impl Propose for Proposer {
             fill: queue.congestion(),
             apply_ms: queue.apply_time.estimate_ms(queue.commands()),
             is_backlogged: queue.is_backlogged(),
+            commit_latency: queue.last_latency,
         }
     }
 

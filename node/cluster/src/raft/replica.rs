@@ -1,6 +1,7 @@
 //! The interfaces between Raft and the rest of the node: the replicated state, and proposals.
 
 use std::io;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use state::{At, Command, Epoch, Frozen, LogIndex, NodeId, Outcome, Pack, PackError};
@@ -186,4 +187,6 @@ pub struct Load {
     pub apply_ms: u32,
     /// A new command would wait more than a round trip to be sent.
     pub is_backlogged: bool,
+    /// How long the last pack took from being sent until it was applied here.
+    pub commit_latency: Duration,
 }
