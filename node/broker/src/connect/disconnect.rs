@@ -72,12 +72,17 @@ impl DisconnectHandler {
         }
         self.queues.flush_session(conn);
         self.queues.withholding.flush(conn);
+        // With the policy `refuse`, the client could not connect to another node before the release is committed.
+        let blocks_reconnect = self.log_ins.conflict_policy().refuse;
+        // The end of the epoch releases all claims at once, and the leader paces the sweeps that follow. Only a client's own
+        // DISCONNECT says something that they cannot know.
+        if !blocks_reconnect && matches!(why, Ended::Closed(_)) && self.node.log.is_outrun_by_stop() {
+            return conn.disconnect_recorded();
+        }
         let (will, expiry_s) = will_and_expiry(why);
         let sent = conn.is_persistent().then(|| conn.queued().next_seq());
         let release = Release { expiry_s, sent, ..Release::new(client.clone(), incarnation, will) };
         let sponsor = Sponsor::Requester(requester_of(conn));
-        // With the policy `refuse`, the client could not connect to another node before this is committed.
-        let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         if !blocks_reconnect && self.node.state().sessions().leaves_nothing(client, incarnation) {
             let proposal = Proposal::new(sponsor, log_off(&self.node, release, gone(why)));
             self.node.log.submit(proposal.with(Urgency::Deferred), drop);

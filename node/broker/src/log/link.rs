@@ -18,7 +18,7 @@ use crate::pacing::{Lane, Link, Load};
 /// The measured time in `apply` that the commands in flight may take.
 pub(crate) const APPLY_MS_MAX: u32 = 60;
 /// The fill level of the proposer's queue at which light work waits. Overload protection starts at a quarter.
-const FILL_MAX: f64 = 1.0 / 16.0;
+pub(super) const FILL_MAX: f64 = 1.0 / 16.0;
 /// A node that takes longer to catch up has probably failed, and must not stop the others.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(600);
 

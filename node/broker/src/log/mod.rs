@@ -28,7 +28,7 @@ use self::credential::current_credential;
 use self::idle_ticks::IdleTicks;
 #[cfg(test)]
 pub(crate) use self::link::APPLY_MS_MAX;
-use self::link::LogLink;
+use self::link::{FILL_MAX, LogLink};
 pub(crate) use self::proposal::{Proposal, Sponsor, Urgency};
 pub(crate) use self::turn::in_turn;
 use crate::index::IndexLock;
@@ -368,6 +368,11 @@ impl Log {
         }
         let rate = DISCONNECTS_PER_COMMIT / self.link.proposer.load().commit_latency.as_secs_f64();
         (rate as u32).max(DISCONNECT_RATE_MIN)
+    }
+
+    /// Whether a planned stop closes connections faster than the log takes their releases.
+    pub(crate) fn is_outrun_by_stop(&self) -> bool {
+        self.link.is_stopping.load(Ordering::Acquire) && self.link.proposer.load().fill >= FILL_MAX
     }
 
     /// Whether bulk publishers should pause.

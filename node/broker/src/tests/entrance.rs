@@ -3,13 +3,13 @@
 use auth::{Access, Banned, Chain};
 use futures::FutureExt as _;
 use mqtt::Message;
-use state::{Change, FlowAction, FlowCommand};
+use state::{Change, ConflictPolicy, FlowAction, FlowCommand};
 
 use super::reading::Believing;
 use super::*;
-use crate::ChangeFailed;
 use crate::log::APPLY_MS_MAX;
 use crate::pacing::{BYTES_MIN, HEAVY_BYTES, PERMITS_MIN};
+use crate::{ChangeFailed, LogInRules};
 
 fn message(topic: &str, bytes: usize) -> Arc<Message> {
     let content = mqtt::Content::new(topic, &vec![0; bytes], &[], "");
@@ -174,6 +174,28 @@ async fn planned_disconnects_slow_down_with_the_log_unless_the_node_stops() {
     assert_eq!(rates, [u32::MAX, 1_024, 250]);
     node.stop();
     assert_eq!(node.log.disconnect_rate_max(), u32::MAX);
+}
+
+#[tokio::test]
+async fn a_stop_leaves_the_releases_that_would_flood_the_log_to_the_sweeps() {
+    for (is_stopping, is_flooded, refuse, releases) in
+        [(true, true, false, 0), (true, false, false, 1), (false, true, false, 1), (true, true, true, 1)]
+    {
+        let mut bench = Bench::without_network(1).await;
+        let conflict_policy = ConflictPolicy { refuse, ..ConflictPolicy::default() };
+        bench.broker(A).log_ins.set_rules(LogInRules { conflict_policy, ..LogInRules::default() });
+        let mut client = bench.client(A, "device", KEPT).await;
+        if is_flooded {
+            (0..super::bench::QUEUE_COMMANDS / 16).for_each(|_| bench.propose(A, crate::log::Log::no_op()));
+        }
+        if is_stopping {
+            bench.broker(A).node.stop();
+        }
+        client.lose();
+        let proposed =
+            bench.waiting(A).iter().filter(|command| matches!(command, Command::Release(_))).count();
+        assert_eq!(proposed, releases, "stopping: {is_stopping}, flooded: {is_flooded}, refuse: {refuse}");
+    }
 }
 
 #[tokio::test]
