@@ -37,9 +37,12 @@ struct Group {
     due: Instant,
 }
 
+fn order((_, ticket): &Row) -> (u64, u32) {
+    (ticket.message, ticket.index)
+}
+
 impl Group {
     fn insert(&mut self, row: Row) {
-        let order = |(_, ticket): &Row| (ticket.message, ticket.index);
         self.rows.insert(self.rows.partition_point(|other| order(other) < order(&row)), row);
     }
 }
@@ -121,17 +124,21 @@ impl Holds {
     }
 
     /// The rows of the next retry. Causes take turns, so that the thousand topics of one full queue delay no other.
-    pub fn take_due(&mut self, max_rows: usize, now: Instant) -> Vec<Row> {
+    ///
+    /// No row overtakes `unsent`, the oldest row that is not held: only the receiver knows whether they share a scope.
+    pub fn take_due(&mut self, max_rows: usize, unsent: Option<&Row>, now: Instant) -> Vec<Row> {
         if self.due.is_none_or(|due| due > now) {
             return Vec::new();
         }
-        let mut due: Vec<_> = self.groups.values_mut().filter(|group| group.due <= now).collect();
+        let may_go = |row: &Row| unsent.is_none_or(|unsent| order(row) < order(unsent));
+        let is_due = |group: &&mut Group| group.due <= now && group.rows.front().is_some_and(may_go);
+        let mut due: Vec<_> = self.groups.values_mut().filter(is_due).collect();
         due.sort_by_key(|group| {
             (self.failed_at.get(&group.cause).copied(), group.failures, Reverse(group.due))
         });
         let mut rows = Vec::new();
         for group in due.into_iter().take(2 * self.progressed + 1) {
-            let count = group.window.min(group.rows.len()).min(max_rows - rows.len());
+            let count = group.window.min(group.rows.partition_point(may_go)).min(max_rows - rows.len());
             rows.extend(group.rows.drain(..count));
         }
         rows
@@ -249,7 +256,10 @@ mod tests {
         fn every_row_arrives_in_the_order_of_each_of_its_scopes(
             topics in prop::collection::vec(0..12u32, 1..60),
             mut refusals in prop::collection::vec(any::<bool>(), 0..60),
+            rows_per_round in 1..20usize,
+            jitter in any::<u64>(),
         ) {
+            env::seed(jitter);
             let mut scheduler = Scheduler::new(Batching::new(5, 1));
             let mut now = env::now();
             let mut new = (0..).zip(&topics);
@@ -257,7 +267,7 @@ mod tests {
             let mut newest = BTreeMap::<Scope, u64>::new();
             let mut left = topics.len();
             for round in 1..2_000 {
-                new.by_ref().take(3).for_each(|(number, topic)| push(&mut scheduler, number, *topic, now));
+                new.by_ref().take(rows_per_round).for_each(|(number, topic)| push(&mut scheduler, number, *topic, now));
                 now += Duration::from_secs(1);
                 let Next::Send(batch) = scheduler.next(0, now) else { continue };
                 match scheduler.take_release() {

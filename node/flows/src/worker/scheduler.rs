@@ -269,15 +269,21 @@ impl Scheduler {
         let donors = self.donors(index, now);
         let ready: usize = donors.iter().chain([&index]).map(|lane| self.lanes[*lane].ready.len()).sum();
         let filling_until = self.filling_until.filter(|until| *until > now && !self.evidence.is_hurried);
+        // A retry may have to wait for these rows.
+        let is_hold_due = self.holds.due().is_some_and(|due| due <= now);
         let lingers_until = first
-            .filter(|_| ready < self.batch_rows)
+            .filter(|_| ready < self.batch_rows && !is_hold_due)
             .and_then(|hold| hold.and_then(|hold| self.linger.deadline(hold, now)).or(filling_until));
         let has_new_rows = first.is_some() && lingers_until.is_none();
         let (lane, evidence) = (&mut self.lanes[index], &self.evidence);
         // After a failure, only another row can tell whether the target works.
         let retry = if has_new_rows && lane.prefers_new_rows { Err(None) } else { lane.retry(evidence, now) };
         let yields_turn = retry.is_ok() || (has_new_rows && self.has_retried_holds);
-        let held = if yields_turn { Vec::new() } else { self.holds.take_due(self.batch_rows, now) };
+        let held = if yields_turn {
+            Vec::new()
+        } else {
+            self.holds.take_due(self.batch_rows, lane.ready.front(), now)
+        };
         self.has_retried_holds = !held.is_empty();
         let mut lanes = vec![index];
         let ((items, tickets), retry) = match retry {
