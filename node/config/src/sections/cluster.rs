@@ -54,8 +54,9 @@ section! {
         election_min_ms: u64 = 200, range(50..=10_000);
         /// Upper bound of the randomized election timeout, in milliseconds. See election_min_ms.
         election_max_ms: u64 = 400, range(100..=20_000);
-        /// Maximum time from a node failure until its clients' wills are published, in milliseconds. Must be
-        /// raised along with the election timeouts, so that this guarantee never changes by accident.
+        /// Maximum time from a node failure until its clients' wills begin to be published, in milliseconds.
+        /// They follow at the rate of the Raft log, some thousands per second. Must be raised along with the
+        /// election timeouts, so that this guarantee never changes by accident.
         failover_promise_ms: u64 = 3_000, range(3_000..=60_000);
         /// Worker threads for Raft, peer traffic and applying the Raft log; clients are served by other
         /// threads. 0: one on up to two cores, otherwise two.
