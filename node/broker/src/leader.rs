@@ -19,7 +19,7 @@ const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// How often it does while the downtime is unknown. The clock may be held for long, and would fall behind by a report's age.
 const RESTART_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Clients and routes named in one sweep, so that none holds the log up for long.
-pub const SWEEP_MAX: usize = 512;
+pub const SWEEP_MAX: usize = 256;
 
 /// The background task that acts for the cluster while this node leads.
 pub(crate) struct LeaderDuties {

@@ -63,7 +63,7 @@ impl Load for LogLink {
         match lane {
             Lane::Heavy => self.proposer.is_saturated(),
             // Light commands fill the next pack while the link is saturated, which is what makes their throughput.
-            Lane::Light => {
+            Lane::Light | Lane::Claims => {
                 let load = self.proposer.load();
                 load.is_backlogged || load.fill >= FILL_MAX
             }

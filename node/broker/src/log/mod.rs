@@ -178,7 +178,7 @@ impl Log {
         match command {
             Command::Claim(claim) => {
                 let will_bytes = claim.will.as_ref().map_or(0, |will| will.message.size_bytes());
-                Cost::of_command(state().log_in_fan_out(claim, subscribers), will_bytes)
+                Cost::of_claim(state().log_in_fan_out(claim, subscribers), will_bytes)
             }
             Command::Release(release) => {
                 Cost::of_command(state().release_fan_out(&release.client, subscribers), 0)

@@ -18,6 +18,13 @@ const DELIVERY_BYTES: usize = 32;
 pub(crate) enum Lane {
     Light,
     Heavy,
+    /// Light claims. In a reconnect storm each has its own owner, so in one fair queue they would crowd out the
+    /// clients that are connected.
+    Claims,
+}
+
+impl Lane {
+    pub const ALL: [Self; 3] = [Self::Light, Self::Heavy, Self::Claims];
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,12 +32,24 @@ pub(crate) struct Cost {
     /// In small deliveries.
     pub fan_out: usize,
     pub bytes: usize,
+    pub is_claim: bool,
 }
 
 impl Cost {
     #[inline]
     pub fn of_command(fan_out: usize, bytes: usize) -> Self {
-        Self { fan_out, bytes: bytes + COMMAND_BYTES }
+        Self { fan_out, bytes: bytes + COMMAND_BYTES, is_claim: false }
+    }
+
+    #[inline]
+    pub fn of_claim(fan_out: usize, will_bytes: usize) -> Self {
+        Self { is_claim: true, ..Self::of_command(fan_out, will_bytes) }
+    }
+
+    /// The cost of work that does not go through the log.
+    #[inline]
+    pub fn of_deliveries(fan_out: usize) -> Self {
+        Self { fan_out, ..Self::default() }
     }
 
     /// The cost of a logged message of this size, for `fan_out` recipients.
@@ -42,7 +61,7 @@ impl Cost {
     /// The cost of only the deliveries of a message, if it has many recipients.
     #[inline]
     pub fn of_wide_fan_out(fan_out: usize, bytes: usize) -> Option<Self> {
-        (fan_out >= HEAVY_FAN_OUT).then(|| Self { fan_out: weighted_fan_out(fan_out, bytes), bytes: 0 })
+        (fan_out >= HEAVY_FAN_OUT).then(|| Self::of_deliveries(weighted_fan_out(fan_out, bytes)))
     }
 
     /// The cost of adding or removing these subscriptions.
@@ -57,7 +76,13 @@ impl Cost {
 
     #[inline]
     pub fn lane(self) -> Lane {
-        if self.fan_out < HEAVY_FAN_OUT && self.bytes < HEAVY_BYTES { Lane::Light } else { Lane::Heavy }
+        if self.fan_out >= HEAVY_FAN_OUT || self.bytes >= HEAVY_BYTES {
+            Lane::Heavy
+        } else if self.is_claim {
+            Lane::Claims
+        } else {
+            Lane::Light
+        }
     }
 
     /// The weight in the fair queue, in bytes.

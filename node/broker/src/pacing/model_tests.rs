@@ -6,17 +6,19 @@ use accounting::{Owner, Requester};
 use proptest::prelude::*;
 use state::limits::FAN_OUT_MAX;
 
-use super::window::Window;
-use super::{BYTES_MIN, Cost, Lane, Load, PERMITS_MIN, Ticket, UNCONFIRMED_MAX};
+use super::window::{Window, permits_min};
+use super::{BYTES_MIN, Cost, Lane, Load, Ticket, UNCONFIRMED_MAX};
 
 const USERS: [&str; 4] = ["a", "b", "$tenant/acme/a", "$tenant/acme/b"];
-const SMALL: Cost = Cost { fan_out: 1, bytes: 1_100 };
-const COSTS: [Cost; 5] = [
+const SMALL: Cost = Cost { fan_out: 1, bytes: 1_100, is_claim: false };
+const CLAIM: Cost = Cost { is_claim: true, ..SMALL };
+const COSTS: [Cost; 6] = [
     SMALL,
-    Cost { fan_out: 60, bytes: 15_000 },
-    Cost { fan_out: 80, bytes: 1_200 },
-    Cost { fan_out: 3_000, bytes: 1_100 },
-    Cost { fan_out: 120, bytes: 500_000 },
+    Cost { fan_out: 60, bytes: 15_000, is_claim: false },
+    Cost { fan_out: 80, bytes: 1_200, is_claim: false },
+    Cost { fan_out: 3_000, bytes: 1_100, is_claim: false },
+    Cost { fan_out: 120, bytes: 500_000, is_claim: false },
+    CLAIM,
 ];
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,8 +76,8 @@ impl Model {
         let costs = || self.in_flight.iter().map(|(_, other)| other.cost).filter(|cost| cost.lane() == lane);
         assert!(costs().map(|cost| cost.fan_out).sum::<usize>() < FAN_OUT_MAX);
         assert!(!self.load.is_busy || costs().map(|cost| cost.bytes).sum::<usize>() < BYTES_MIN);
-        assert!(!self.load.is_slow || costs().count() < PERMITS_MIN);
-        assert!(lane == Lane::Light || self.unconfirmed < UNCONFIRMED_MAX);
+        assert!(!self.load.is_slow || costs().count() < permits_min(lane));
+        assert!(lane != Lane::Heavy || self.unconfirmed < UNCONFIRMED_MAX);
         if let Some(sequence) = &ticket.sequence {
             assert_eq!(self.pending.get_mut(sequence).and_then(VecDeque::pop_front), Some(number));
         }

@@ -20,6 +20,12 @@ pub(crate) const UNCONFIRMED_MAX: usize = 2 * FAN_OUT_MAX;
 /// See [`Window::write_off_stuck`].
 const STUCK_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Claims get more, because their number per commit decides how long a failover takes.
+#[inline]
+pub(super) fn permits_min(lane: Lane) -> usize {
+    if lane == Lane::Claims { 2 * PERMITS_MIN } else { PERMITS_MIN }
+}
+
 /// Backpressure from behind the window. It is read only when a lane has used up its minimum.
 pub(crate) trait Load {
     /// Whether the work in flight will take too long, as measured. Costs are only estimates.
@@ -55,12 +61,12 @@ impl Ticket {
 
 /// While anything waits that [`Self::next`] does not return, a permit is outstanding or a confirmation is due.
 pub(super) struct Window<T> {
-    lanes: [LaneState<T>; 2],
+    lanes: [LaneState<T>; Lane::ALL.len()],
     /// The sequences with a ticket that waits or has its turn. Only the first ticket of each is in a lane.
     sequences: HashMap<Owner, Sequence<T>>,
     /// The sequence of the ticket that has its turn, and may not have proposed its commands yet.
     current: Option<Owner>,
-    /// The lanes alternate while both have room.
+    /// The lanes that have room are served round-robin.
     last_served: Lane,
     /// The heavy fan-out that is applied here, but perhaps not on the other nodes.
     unconfirmed: usize,
@@ -87,10 +93,10 @@ impl<T> Default for Window<T> {
     fn default() -> Self {
         let lane = || LaneState { waiting: FairQueue::default(), in_flight: Cost::default(), permits: 0 };
         Self {
-            lanes: [lane(), lane()],
+            lanes: Lane::ALL.map(|_| lane()),
             sequences: HashMap::new(),
             current: None,
-            last_served: Lane::Heavy,
+            last_served: Lane::Claims,
             unconfirmed: 0,
             written_off: 0,
             stuck_since: None,
@@ -218,8 +224,9 @@ impl<T> Window<T> {
     #[inline]
     fn next_lane(&self, load: &(impl Load + ?Sized)) -> Option<Lane> {
         let preferred = match self.last_served {
-            Lane::Light => [Lane::Heavy, Lane::Light],
-            Lane::Heavy => [Lane::Light, Lane::Heavy],
+            Lane::Light => [Lane::Heavy, Lane::Claims, Lane::Light],
+            Lane::Heavy => [Lane::Claims, Lane::Light, Lane::Heavy],
+            Lane::Claims => Lane::ALL,
         };
         let is_ready =
             |lane: &Lane| !self.lanes[*lane as usize].waiting.is_empty() && self.has_room(*lane, load);
@@ -230,13 +237,13 @@ impl<T> Window<T> {
     fn has_room(&self, lane: Lane, load: &(impl Load + ?Sized)) -> bool {
         let LaneState { in_flight, permits, .. } = self.lanes[lane as usize];
         let has_fan_out = match lane {
-            Lane::Light => in_flight.fan_out < FAN_OUT_MAX,
+            Lane::Light | Lane::Claims => in_flight.fan_out < FAN_OUT_MAX,
             Lane::Heavy => {
                 in_flight.fan_out - self.written_off < FAN_OUT_MAX && self.unconfirmed < UNCONFIRMED_MAX
             }
         };
         has_fan_out
             && (in_flight.bytes < BYTES_MIN || !load.is_busy(lane))
-            && (permits < PERMITS_MIN || !load.is_slow())
+            && (permits < permits_min(lane) || !load.is_slow())
     }
 }

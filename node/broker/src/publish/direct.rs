@@ -80,7 +80,7 @@ impl Publisher {
         let subscribers = || self.dispatcher.fan_out(publication.topic) + plan.online.sessions.len();
         if is_bulk(bytes, subscribers) {
             // It must wait here, where it is charged to its owner, and not among the broadcasts.
-            return Some(Cost { fan_out: weighted_fan_out(subscribers(), bytes), bytes: 0 });
+            return Some(Cost::of_deliveries(weighted_fan_out(subscribers(), bytes)));
         }
         let is_local = || plan.nodes.is_empty() && plan.shared.iter().all(|(_, node)| *node == self.node.me);
         let clean = match turn {
@@ -93,7 +93,7 @@ impl Publisher {
         if forwards < HEAVY_FAN_OUT || is_local() {
             return deliveries;
         }
-        Some(Cost { fan_out: forwards + deliveries.unwrap_or_default().fan_out, bytes: 0 })
+        Some(Cost::of_deliveries(forwards + deliveries.unwrap_or_default().fan_out))
     }
 
     /// Delivers a publish to its subscribers here, and sends it to the nodes with others. Returns the

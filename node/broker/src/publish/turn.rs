@@ -70,7 +70,7 @@ impl Publisher {
             // The queue is charged for the whole turn, so that a single publish overtakes the turns of busy clients.
             let weight = match cost.lane() {
                 Lane::Light => (cost.weight() * (1 + order.held_count())).min(TURN_WEIGHT),
-                Lane::Heavy => cost.weight(),
+                Lane::Heavy | Lane::Claims => cost.weight(),
             };
             let this = self.clone();
             let conn = request.conn.clone();

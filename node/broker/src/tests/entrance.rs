@@ -164,6 +164,21 @@ async fn light_releases_take_no_place_in_the_queue_of_a_slow_log() {
 }
 
 #[tokio::test]
+async fn a_reconnect_storm_leaves_room_for_connected_clients() {
+    let mut bench = Bench::without_network(1).await;
+    let mut bystander = bench.client(A, "bystander", 0).await;
+    let dial = |bench: &mut Bench, n: usize| {
+        bench.dial(A, &Connect { client_id: &n.to_string(), ..Connect::new(Version::V5) })
+    };
+    bench.set_apply_ms(A, APPLY_MS_MAX);
+    let _storm = Vec::from_iter((0..3 * PERMITS_MIN).map(|n| dial(&mut bench, n)));
+    assert_eq!(waiting_kinds(&bench), ["Claim"; 2 * PERMITS_MIN]);
+
+    bystander.retain("t", "x", Q1);
+    assert_eq!(waiting_kinds(&bench)[2 * PERMITS_MIN..], ["Publish"]);
+}
+
+#[tokio::test]
 async fn planned_disconnects_slow_down_with_the_log_unless_the_node_stops() {
     let bench = Bench::without_network(1).await;
     let node = &bench.broker(A).node;
