@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Cluster;
 use super::nodes::EpochId;
-use super::wall_clocks::{WallClocks, WithoutQuorum};
+use super::wall_clocks::{Rule, WallClocks};
 use crate::NodeId;
 use crate::limits::CLOCK_STEP_MAX_MS;
 
@@ -96,12 +96,8 @@ impl Cluster {
     /// After a stop of all nodes: advances the clock by the downtime once it is known, and returns it.
     #[inline]
     pub(crate) fn settle_clock(&mut self) -> Option<u64> {
-        let fallback = if self.counts_downtime_without_quorum() {
-            WithoutQuorum::ReturnedNodes
-        } else {
-            WithoutQuorum::Nobody
-        };
-        let verdict = self.clock.wall_clocks.verdict(self.clock.now_ms, &self.nodes, fallback);
+        let rule = if self.counts_downtime_without_quorum() { Rule::Agreement } else { Rule::FirstQuorum };
+        let verdict = self.clock.wall_clocks.verdict(self.clock.now_ms, &self.nodes, rule);
         let by_ms = verdict.filter(|by_ms| *by_ms > 0)?;
         self.skip_downtime(by_ms);
         Some(by_ms)

@@ -19,6 +19,9 @@ use super::nodes::{EpochId, Nodes};
 use crate::NodeId;
 use crate::limits::{RESTART_TIMEOUT_MS, WALL_CLOCK_AGE_MAX_MS};
 
+/// Estimates that differ by more than this disagree.
+const SPREAD_MAX_MS: u64 = 60_000;
+
 /// What one node's wall clock showed at one moment of the replicated clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Sample {
@@ -36,11 +39,13 @@ struct Restart {
     told: BTreeMap<NodeId, Sample>,
 }
 
-/// Whose estimates count if fewer than a quorum of nodes have returned when the wait ends.
+/// Which estimates decide, by feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WithoutQuorum {
-    Nobody,
-    ReturnedNodes,
+pub(crate) enum Rule {
+    /// Those of the first quorum, and none without one.
+    FirstQuorum,
+    /// Those of a quorum that agrees; otherwise, of all nodes that have returned when the wait ends.
+    Agreement,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,25 +121,31 @@ impl WallClocks {
         self.samples.keys().chain(self.restart.iter().flat_map(|restart| restart.told.keys())).copied()
     }
 
-    /// Whether a node that has returned withholds a report without which there is no quorum.
+    /// Whether a node that has returned withholds a report without which there is no quorum that agrees.
     pub(crate) fn awaits_report(&self, nodes: &Nodes) -> bool {
         let Some(restart) = &self.restart else { return false };
         let is_silent =
             |(node, epoch_id)| restart.begun.contains(&epoch_id) && !restart.told.contains_key(&node);
-        nodes.live_epochs().any(is_silent)
-            && restart.behind(&self.samples, restart.quorum(&self.samples)).is_none()
+        nodes.live_epochs().any(is_silent) && !restart.is_agreed(&self.samples)
     }
 
     /// How much the clock must advance, milliseconds, once that is known.
-    pub(crate) fn verdict(&mut self, clock_ms: u64, nodes: &Nodes, fallback: WithoutQuorum) -> Option<u64> {
+    pub(crate) fn verdict(&mut self, clock_ms: u64, nodes: &Nodes, rule: Rule) -> Option<u64> {
         let restart = self.restart.as_ref()?;
         let all_are_new = nodes.live_epochs().all(|(_, epoch_id)| restart.begun.contains(&epoch_id));
         let all_have_told = nodes.live_epochs().all(|(node, _)| restart.told.contains_key(&node));
         let is_overdue = clock_ms.saturating_sub(restart.began_ms) >= RESTART_TIMEOUT_MS;
-        // Raft needs only a quorum of the voters, such as one node of two.
-        let needs_quorum = !is_overdue || !all_have_told || fallback == WithoutQuorum::Nobody;
-        let needed = if needs_quorum { restart.quorum(&self.samples) } else { 1 };
-        let behind_ms = if all_are_new { restart.behind(&self.samples, needed) } else { None };
+        let estimates = restart.estimates(&self.samples);
+        let clocks = restart.clocks(&self.samples);
+        let has_quorum = estimates.len() > clocks / 2;
+        let is_enough = match rule {
+            Rule::FirstQuorum => has_quorum,
+            // Raft needs only a quorum of its voters, such as one node of two.
+            Rule::Agreement if is_overdue => has_quorum || all_have_told,
+            Rule::Agreement => estimates.len() == clocks || restart.is_agreed(&self.samples),
+        };
+        let median_ms = estimates.get(estimates.len().saturating_sub(1) / 2).copied();
+        let behind_ms = median_ms.filter(|_| all_are_new && is_enough);
         let ahead_ms =
             if is_overdue { behind_ms.unwrap_or(0) } else { behind_ms.filter(|_| all_have_told)? };
         self.settle(ahead_ms);
@@ -168,14 +179,19 @@ impl Restart {
         sample.clock_ms.saturating_add(WALL_CLOCK_AGE_MAX_MS) >= self.began_ms
     }
 
-    /// A majority of the nodes that were up shortly before the restart.
-    fn quorum(&self, samples: &BTreeMap<NodeId, Sample>) -> usize {
-        samples.values().filter(|sample| self.is_recent(sample)).count() / 2 + 1
+    /// The number of nodes that were up shortly before the restart.
+    fn clocks(&self, samples: &BTreeMap<NodeId, Sample>) -> usize {
+        samples.values().filter(|sample| self.is_recent(sample)).count()
     }
 
-    /// How far the clock is behind, by the lower median of the nodes that reported before and since; `None`
-    /// while they are fewer than `needed`.
-    fn behind(&self, samples: &BTreeMap<NodeId, Sample>, needed: usize) -> Option<u64> {
+    /// Whether a majority of them have the same estimate.
+    fn is_agreed(&self, samples: &BTreeMap<NodeId, Sample>) -> bool {
+        let quorum = self.clocks(samples) / 2 + 1;
+        self.estimates(samples).windows(quorum).any(|close| close[quorum - 1] - close[0] <= SPREAD_MAX_MS)
+    }
+
+    /// How far the clock is behind according to each node that reported before and since, in ascending order.
+    fn estimates(&self, samples: &BTreeMap<NodeId, Sample>) -> Vec<u64> {
         let mut behind: Vec<u64> = self
             .told
             .iter()
@@ -186,9 +202,6 @@ impl Restart {
             })
             .collect();
         behind.sort_unstable();
-        if behind.len() < needed {
-            return None;
-        }
-        behind.get((behind.len() - 1) / 2).copied()
+        behind
     }
 }

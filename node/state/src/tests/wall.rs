@@ -122,7 +122,24 @@ fn of_two_clocks_that_disagree_the_earlier_one_counts() {
             tell(&mut rig, node, 10_000 + DAY_MS + if node == wrong { YEAR_MS } else { 0 });
         }
         rig.down(1, 3);
-        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + DAY_MS);
+        rig.tick(RESTART_TIMEOUT_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + RESTART_TIMEOUT_MS + DAY_MS);
+    }
+}
+
+#[test]
+fn two_clocks_that_disagree_wait_for_the_third() {
+    for (release, counted_ms) in [(release::V0_3, 0), (release::V0_4, DAY_MS)] {
+        let mut rig = three_at(release);
+        for (node, true_ms) in [(1, 10_000), (2, 10_000 + DAY_MS)] {
+            rig.up(node);
+            tell(&mut rig, node, true_ms);
+        }
+        rig.down(1, 3);
+        rig.up(3);
+        assert!(release == release::V0_3 || rig.state.cluster().awaits_wall_clock());
+        tell(&mut rig, 3, 10_000 + DAY_MS);
+        assert_eq!(rig.state.cluster().clock_ms(), 10_000 + counted_ms);
     }
 }
 
