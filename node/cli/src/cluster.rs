@@ -235,10 +235,11 @@ fn unhealthy_reason(status: &ClusterStatus, nodes: usize) -> Option<String> {
              it is waiting for";
         return Some(format!("{} is not in a cluster yet: {what}", status.node));
     }
-    if status.members.len() < nodes {
-        return Some(format!("the cluster has {} of {nodes} members", status.members.len()));
-    }
-    let mut wrong = status.problems();
+    let mut wrong = if status.members.len() < nodes {
+        vec![format!("the cluster has {} of {nodes} members", status.members.len())]
+    } else {
+        status.problems()
+    };
     if let Some(startup) = &status.startup
         && !wrong.is_empty()
     {
@@ -449,6 +450,10 @@ mod tests {
         assert_eq!(unhealthy_reason(&status, 2).expect("one in trouble"), "n2: its disk is full");
         status.members[1].trouble = None;
         assert!(unhealthy_reason(&status, 3).expect("one missing").contains("2 of 3"));
+        status.startup = Some("waiting for a leader".to_owned());
+        assert!(
+            unhealthy_reason(&status, 3).expect("a join").ends_with("n1 is starting: waiting for a leader")
+        );
     }
 
     #[test]

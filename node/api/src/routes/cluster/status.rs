@@ -10,6 +10,8 @@ use util::version;
 use crate::sight::MemberView;
 use crate::{ClusterStatus, Member as MemberInfo, MemberState, Role};
 
+/// The trouble of a node that has started after a stop of all nodes, while a date is in doubt.
+const DOWNTIME_UNKNOWN: &str = "serves no clients until the downtime of the cluster is known";
 /// The trouble of a node that could not renew its lease, for example without a quorum.
 pub const NO_LEASE: &str = "no lease: cannot acknowledge requests";
 
@@ -74,6 +76,9 @@ fn build_status(
         }
         let matched = || status.followers.iter().find(|f| f.node == peer.node)?.matched;
         let applied = if peer.node == node.id() { status.applied } else { applied.or_else(matched) };
+        if is_up && state.cluster().awaits_wall_clock() && !state.cluster().is_clock_settled(peer.node) {
+            trouble.get_or_insert_with(|| DOWNTIME_UNKNOWN.to_owned());
+        }
         if peer.node == node.id() && !member.lease.is_valid() {
             trouble.get_or_insert_with(|| NO_LEASE.to_owned());
         }
