@@ -7,7 +7,7 @@ use std::time::Duration;
 use ::config::Sources;
 use api::RunError;
 use server::logging;
-use server::{Configuration, StartError};
+use server::{Allocator, Configuration, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -17,9 +17,6 @@ use super::exit::{Exit, Failure};
 
 /// How long a node may take to stop once its parent is gone.
 const ORPHAN_GRACE: Duration = Duration::from_secs(15);
-/// How long an idle thread of the blocking pool lives. mimalloc keeps about 2 MB of free pages for each until it exits.
-/// tokio wakes idle threads in turn, so with its default of 10 s, periodic tasks alone keep a dozen of them alive.
-const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     let sources = Sources { file: args.config, assignments: args.set };
@@ -29,10 +26,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         tracing::warn!("{warning}");
     }
     let configuration = Configuration::new(sources, read);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
-        .enable_all()
-        .build()?;
+    let runtime = Allocator::runtime_builder().build()?;
     runtime.block_on(async {
         let signals = stop_signal()?;
         let parent = if args.stop_on_stdin_close { Some(stdin_closed()?) } else { None };

@@ -3,9 +3,13 @@
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::ffi::{c_int, c_long};
+use std::time::Duration;
 
 use libmimalloc_sys as mi;
+use tokio::runtime::Builder;
+use util::env::{self, Instant};
 
 /// Every block of mimalloc is aligned at least this far.
 const NATURAL_ALIGN: usize = size_of::<usize>();
@@ -22,6 +26,21 @@ unsafe extern "C" {
 const PURGE_DELAY: c_int = 15;
 /// `mi_option_page_max_reclaim`, in pages per thread and size class. Negative: unlimited.
 const PAGE_MAX_RECLAIM: c_int = 41;
+
+/// How long an idle thread of a blocking pool lives. mimalloc keeps about 2 MB of free pages for each until it exits.
+/// tokio wakes idle threads in turn, so with its default of 10 s, periodic tasks alone keep a dozen of them alive.
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Gives up this thread's empty pages now and then. Only the owner of a page notices that other threads have emptied it.
+fn collect_if_due() {
+    thread_local!(static COLLECTED_AT: Cell<Option<Instant>> = const { Cell::new(None) });
+    let now = env::now();
+    if COLLECTED_AT.get().is_none_or(|at| now >= at + COLLECT_INTERVAL) {
+        COLLECTED_AT.set(Some(now));
+        mi_collect(false);
+    }
+}
 
 /// Returns the free pages to the system. Blocks.
 ///
@@ -67,6 +86,13 @@ impl Drop for EagerPurge {
 pub struct Allocator;
 
 impl Allocator {
+    /// A builder for a multi-threaded runtime whose idle threads do not hold on to free pages.
+    pub fn runtime_builder() -> Builder {
+        let mut builder = Builder::new_multi_thread();
+        builder.thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE).on_thread_park(collect_if_due).enable_all();
+        builder
+    }
+
     /// Bounds the pages that a thread takes back by freeing a block in them.
     ///
     /// Only a page's owner notices that other threads have emptied it. `apply` allocates what the event loops free, and

@@ -18,7 +18,7 @@ use util::env;
 
 use super::listeners::configured;
 use super::node::{self, Ended, Node};
-use super::{Configuration, Frontend, StartError, reload, service_manager};
+use super::{Allocator, Configuration, Frontend, StartError, reload, service_manager};
 
 /// How long notifying the remaining clients of a stop may take.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,10 +150,9 @@ impl Shared {
             let spare = may_be_followed.then(|| duplicate(&sockets)).transpose();
             let spare = spare.map_err(StartError::Runtime)?;
             let threads = consensus_threads(self.configuration.now().cluster.raft_threads, self.loops);
-            let consensus = tokio::runtime::Builder::new_multi_thread()
+            let consensus = Allocator::runtime_builder()
                 .worker_threads(threads)
                 .thread_name("consensus")
-                .enable_all()
                 .build()
                 .map_err(StartError::Runtime)?;
             let node =

@@ -38,7 +38,7 @@ pub fn serve(args: Args) -> io::Result<()> {
             eprintln!("the gateway has stopped: {error}");
         }
     })?;
-    tokio::runtime::Runtime::new()?.block_on(async {
+    Allocator::runtime_builder().build()?.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let shutdown = async move {
             terminate.recv().await;
