@@ -113,6 +113,18 @@ fn node_args() -> Vec<Arg> {
     any.get_arguments().filter(shown).cloned().collect()
 }
 
+/// The commands without [`node_args`], as a list of links.
+fn commands_without_node_args(root: &Command) -> String {
+    let common = node_args();
+    let is_common = |arg: &Arg| common.iter().any(|common| common.get_id() == arg.get_id());
+    let links: Vec<_> = verbs(root)
+        .into_iter()
+        .filter(|verb| !verb.get_arguments().filter(shown).any(is_common))
+        .map(|verb| format!("[{}]({})", name(verb), link(verb)))
+        .collect();
+    links.join(", ")
+}
+
 fn sentence(text: &str) -> String {
     let text = text.replace('\n', " ");
     if text.ends_with(['.', ':']) { text } else { text + "." }
@@ -145,7 +157,8 @@ fn row(page: &mut String, arg: &Arg) {
     if let Some(variable) = arg.get_env() {
         let _ = write!(what, " Env: `{}`.", variable.to_string_lossy());
     }
-    if matches!(arg.get_action(), ArgAction::Append) && !arg.is_positional() {
+    let is_repeatable = matches!(arg.get_action(), ArgAction::Append) && !arg.is_positional();
+    if is_repeatable && !what.contains("Repeatable.") {
         what += " Repeatable.";
     }
     let defaults =
@@ -184,8 +197,8 @@ fn verb(page: &mut String, command: &Command, level: &str) {
     }
     page.push_str("```\n");
     let common = node_args();
-    let is_common = |arg: &&Arg| common.iter().any(|common| common.get_id() == arg.get_id());
-    let (asked, mut own): (Vec<_>, Vec<_>) = command.get_arguments().filter(shown).partition(is_common);
+    let is_common = |arg: &Arg| common.iter().any(|common| common.get_id() == arg.get_id());
+    let mut own: Vec<_> = command.get_arguments().filter(shown).filter(|arg| !is_common(arg)).collect();
     own.sort_by_key(|arg| !arg.is_positional());
     if !own.is_empty() {
         table(page, own.into_iter());
@@ -194,21 +207,15 @@ fn verb(page: &mut String, command: &Command, level: &str) {
     if !examples.is_empty() {
         let _ = write!(page, "\n```\n{}\n```\n", examples.join("\n"));
     }
-    let mut notes = Vec::new();
-    if !asked.is_empty() {
-        notes.push("Accepts [API options](#api-options).".to_owned());
-    }
     let prints = VERBS.iter().find(|(verb, _)| *verb == name).map(|(_, prints)| prints);
     let schema = format!("[schema]({})", schema_file(name));
-    match prints {
-        Some(Prints::Document(_)) => notes.push(format!("JSON: {schema}.")),
-        Some(Prints::Lines(_)) => notes.push(format!("JSON Lines: {schema}.")),
-        Some(Prints::File(kind)) => notes.push(format!("Prints {kind}, not JSON.")),
-        Some(Prints::Nothing) | None => {}
-    }
-    if !notes.is_empty() {
-        let _ = write!(page, "\n{}\n", notes.join(" "));
-    }
+    let note = match prints {
+        Some(Prints::Document(_)) => format!("JSON: {schema}."),
+        Some(Prints::Lines(_)) => format!("JSON Lines: {schema}."),
+        Some(Prints::File(kind)) => format!("Prints {kind}, not JSON."),
+        Some(Prints::Nothing) | None => return,
+    };
+    let _ = write!(page, "\n{note}\n");
 }
 
 /// The generated page.
@@ -226,6 +233,7 @@ fn page() -> String {
     }
     page.push_str("\n## API options\n\nMost commands call the HTTP API, on any node of the cluster.\n");
     table(&mut page, node_args().iter());
+    let _ = write!(page, "\nAll commands accept these, except {}.\n", commands_without_node_args(&root));
     page.push_str(FOR_PROGRAMS);
     page.push_str("\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n");
     for (exit, meaning) in Exit::ALL {

@@ -113,7 +113,7 @@ pub struct GenerateArgs {
     /// Also store SCRAM-SHA-256 verifiers, which take about a millisecond of CPU each.
     #[arg(long)]
     pub scram: bool,
-    /// Also append this ACL rule, unless it already exists. Can be repeated.
+    /// Also append this ACL rule, unless it already exists. Repeatable.
     #[arg(long)]
     pub rule: Vec<String>,
     /// How long to retry a batch while the cluster is unavailable.
@@ -141,7 +141,7 @@ pub enum UsersCommand {
         /// Keep the previous password valid for this long, and disconnect its clients only then.
         #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
         grace: Option<Duration>,
-        /// Also append this ACL rule, unless it already exists. Can be repeated.
+        /// Also append this ACL rule, unless it already exists. Repeatable.
         #[arg(long)]
         rule: Vec<String>,
     },

@@ -14,17 +14,17 @@ pub struct BridgeArgs {
     pub name: String,
     /// The central broker: mqtt://…, mqtts://…, ws://… or wss://…. Write secrets as ${secret.NAME}, in single quotes.
     pub url: String,
-    /// Another address of the center, tried when the URL's is unreachable. Can be repeated.
+    /// Another address of the center, tried when the URL's is unreachable. Repeatable.
     #[arg(long, value_name = "HOST:PORT")]
     pub fallback: Vec<String>,
-    /// Send local messages that match this filter. Can be repeated.
+    /// Send local messages that match this filter. Repeatable.
     #[arg(long, value_name = "FILTER", required_unless_present = "down", requires = "when_full")]
     pub up: Vec<String>,
-    /// Send local messages that match this filter ahead of the backlog, through the flow NAME-urgent. Can be repeated. To add
+    /// Send local messages that match this filter ahead of the backlog, through the flow NAME-urgent. Repeatable. To add
     /// it to a bridge, repeat that bridge's command with this option.
     #[arg(long, value_name = "FILTER", requires = "up")]
     pub urgent: Vec<String>,
-    /// Receive central messages that match this filter. Can be repeated.
+    /// Receive central messages that match this filter. Repeatable.
     #[arg(long, value_name = "FILTER")]
     pub down: Vec<String>,
     /// What to do when an outage has filled `flows.buffer_bytes`. Required with --up.

@@ -164,7 +164,8 @@ pub enum Command {
     /// Manage the Protobuf schemas that flows decode payloads with.
     #[command(subcommand)]
     Schema(SchemaCommand),
-    /// Print the cluster's tenants, quotas, schemas, streams, queues, flows, groups, users and rules, without secrets.
+    /// Print the cluster's tenants, quotas, schemas, streams, queues, flows, groups, users and rules. Passwords are
+    /// omitted, but flows are printed verbatim, including any literal token.
     #[command(after_long_help = "Example:\n  rookery export > cluster.toml")]
     Export(ApiArgs),
     /// Make the cluster match a definitions file, such as the output of `rookery export`.
