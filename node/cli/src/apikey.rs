@@ -5,7 +5,7 @@ use api::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, NewApiKey};
 use super::args::{ApiKeyCommand, Format};
 use super::client::{Api, escape};
 use super::exit::Failure;
-use super::out;
+use super::{out, units};
 
 const PATH: &str = "/api/v1/apikeys";
 /// Keys per request.
@@ -55,7 +55,7 @@ fn table(keys: &[ApiKeyInfo]) -> String {
         let ends = match key.ends_in_s {
             None => "never".to_owned(),
             Some(0) => "expired".to_owned(),
-            Some(s) => format!("in {s} s"),
+            Some(seconds) => units::remaining(seconds),
         };
         let [topic, tenant] = [&key.topic, &key.tenant].map(|text| text.clone().unwrap_or_default());
         [key.name.clone(), key.role.to_string(), ends, topic, tenant]

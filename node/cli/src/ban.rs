@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::args::{BanCommand, Format};
 use super::client::{Api, escape};
 use super::exit::Failure;
-use super::out;
+use super::{out, units};
 
 /// Bans per request.
 const PAGE: usize = 1_000;
@@ -62,7 +62,7 @@ async fn list(api: &Api) -> Result<Vec<BanInfo>, Failure> {
 
 fn table(bans: &[BanInfo]) -> String {
     let rows = bans.iter().map(|ban| {
-        let ends = ban.ends_in_s.map_or("never".to_owned(), |s| format!("in {s} s"));
+        let ends = ban.ends_in_s.map_or("never".to_owned(), units::remaining);
         [ban.kind.clone(), ban.value.clone(), ends, ban.reason.clone()]
     });
     out::table(["KIND", "WHO", "ENDS", "REASON"], rows)

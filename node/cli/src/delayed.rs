@@ -6,7 +6,7 @@ use super::args::{DelayedCommand, Format};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{list, query};
-use super::out;
+use super::{out, units};
 
 pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure> {
     match command {
@@ -47,7 +47,7 @@ pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure>
 
 fn table(messages: &[DelayedInfo]) -> String {
     let rows = messages.iter().map(|message| {
-        let due = format!("in {} s", message.due_in_s);
+        let due = units::remaining(message.due_in_s);
         let DelayedInfo { id, topic, publisher, bytes, qos, .. } = message;
         [id.clone(), due, topic.clone(), bytes.to_string(), qos.to_string(), publisher.clone()]
     });

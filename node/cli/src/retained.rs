@@ -9,7 +9,7 @@ use super::args::{Format, RetainedCommand};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{list, query};
-use super::out;
+use super::{out, units};
 
 const CONCURRENT_REMOVALS: usize = 16;
 
@@ -78,7 +78,7 @@ fn path(topic: &str) -> String {
 }
 
 fn expiry(message: &RetainedInfo) -> String {
-    message.expires_in_s.map_or("never".to_owned(), |seconds| format!("in {seconds} s"))
+    message.expires_in_s.map_or("never".to_owned(), units::remaining)
 }
 
 fn table(messages: &[RetainedInfo]) -> String {
@@ -118,7 +118,7 @@ mod tests {
         let info = RetainedInfo { topic: "a\nb".to_owned(), bytes: 3, qos: 1, expires_in_s: Some(9) };
         assert_eq!(
             table(std::slice::from_ref(&info)),
-            "TOPIC  BYTES  QOS  EXPIRES\na\\nb   3      1    in 9 s\n"
+            "TOPIC  BYTES  QOS  EXPIRES\na\\nb   3      1    in 9s\n"
         );
         let message = RetainedMessage {
             info,

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::args::{Format, TraceCommand};
 use super::client::{Api, escape};
 use super::exit::Failure;
-use super::out;
+use super::{out, units};
 
 /// How often `--follow` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,7 +82,7 @@ fn table(traces: &[TraceInfo]) -> String {
     let rows = traces.iter().map(|trace| {
         let state = if trace.running { "ends" } else { "ended, removed" };
         let traced = format!("{} {}", trace.kind, trace.value);
-        [trace.name.clone(), traced, format!("{state} in {} s", trace.left_s)]
+        [trace.name.clone(), traced, format!("{state} {}", units::remaining(trace.left_s))]
     });
     out::table(["NAME", "TRACES", "STATE"], rows)
 }

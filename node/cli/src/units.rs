@@ -32,6 +32,11 @@ pub fn age(ms: Option<u64>) -> String {
     })
 }
 
+/// The time until an event, rounded like [`age`].
+pub fn remaining(seconds: u64) -> String {
+    format!("in {}", age(Some(seconds.saturating_mul(1_000))))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -42,5 +47,6 @@ mod tests {
         assert_eq!([1_000, 3 << 29, 1 << 30].map(size), ["1000B", "1536MiB", "1GiB"]);
         assert_eq!(limit(None, size), "none");
         assert_eq!([None, Some(999), Some(119_999), Some(7_300_000)].map(age), ["", "0s", "119s", "2h"]);
+        assert_eq!([9, 3_600, 7_776_000].map(remaining), ["in 9s", "in 60m", "in 90d"]);
     }
 }
