@@ -132,8 +132,8 @@ pub fn write_section(page: &str, name: &str, text: &str) -> io::Result<()> {
     fs::write(path, format!("{before}{begin}{}\n\n{end}{after}", text.trim_end()))
 }
 
-/// A paragraph that describes the build and the machine. A load average above the number of cores means that other work
-/// affected the figures.
+/// A paragraph that describes the build and the machine. Callers run it after the measurement, so the load average
+/// includes the benchmark's own threads.
 ///
 /// # Errors
 /// When the temporary directory, which has the nodes' data, is not writable.

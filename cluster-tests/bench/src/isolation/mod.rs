@@ -22,12 +22,12 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum as _;
 use cluster_tests::attack::Rng;
-use cluster_tests::report::Table;
+use cluster_tests::report::{Table, environment};
 
 use self::outcome::{Oracle, Outcome, SUMMARY_HEADINGS};
 use self::rig::Rig;
 use self::workload::Workload;
-use super::{Failures, Output, at_least, duration};
+use super::{Failures, at_least, duration};
 
 #[derive(clap::Args)]
 #[command(after_help = "Needs root. Exit code 1: a workload violates an oracle.")]
@@ -39,10 +39,10 @@ pub struct Args {
     #[arg(long, value_parser = duration)]
     search_seconds: Option<Duration>,
     /// Run this workload instead, in the form that is printed for a failure.
-    #[arg(long, conflicts_with_all = ["seed", "search_seconds", "write"])]
+    #[arg(long, conflicts_with_all = ["seed", "search_seconds"])]
     workload: Option<Workload>,
     /// Instead of a workload, check that a 1 GiB container admits the documented number of sessions.
-    #[arg(long, conflicts_with_all = ["seed", "search_seconds", "workload", "write"])]
+    #[arg(long, conflicts_with_all = ["seed", "search_seconds", "workload"])]
     capacity: bool,
     /// Always put the greedy user and the bystander in two tenants. By default, only some workloads do.
     #[arg(long)]
@@ -57,16 +57,14 @@ pub struct Args {
     #[arg(long, default_value = "8", value_parser = duration)]
     seconds: Duration,
     /// Clients and topics, in percent. Lower it for a debug build.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100), conflicts_with = "write")]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
     /// The oracles to check. [default: all]
-    #[arg(long, value_delimiter = ',', conflicts_with = "write")]
+    #[arg(long, value_delimiter = ',')]
     check: Vec<Oracle>,
     /// Save the node logs of each seed's last trial, and the metrics at its peak and end, in this directory.
     #[arg(long, value_name = "DIRECTORY")]
     logs: Option<PathBuf>,
-    #[command(flatten)]
-    output: Output,
 }
 
 pub fn run(args: &Args) -> Failures {
@@ -94,7 +92,7 @@ pub fn run(args: &Args) -> Failures {
             }
         }
     }
-    args.output.section("isolation", &summary.to_string())?;
+    println!("{}{summary}", environment()?);
     Ok(failures)
 }
 
