@@ -229,7 +229,7 @@ const KINDS: &[Kind] = &[
     shared(
         "certificate_expires",
         Warning,
-        "The certificate of a listener or the API expires within 14 days, or an intermediate within up to 90.",
+        "The certificate of a listener or the API expires within 14 days, or an intermediate expires soon (14 to 90 days, depending on its validity).",
         "how-to/tls.md#certificate-renewal",
     ),
     shared(
@@ -247,7 +247,7 @@ const KINDS: &[Kind] = &[
     shared(
         "ca_expires",
         Warning,
-        "A CA for client certificates expires within up to 90 days, or has expired.",
+        "A CA for client certificates expires soon (14 to 90 days, depending on its validity), or has expired.",
         "how-to/tls.md#expiry",
     ),
     shared(
@@ -265,7 +265,7 @@ const KINDS: &[Kind] = &[
     shared(
         "client_certificates_expire",
         Warning,
-        "Devices last connected with a certificate that expires within up to 30 days, or has recently expired.",
+        "Devices last connected with a certificate that is due for renewal (at most 30 days before expiry), or has recently expired.",
         "how-to/monitoring.md#client-certificates",
     ),
     shared(
@@ -320,7 +320,7 @@ const KINDS: &[Kind] = &[
     shared(
         "archive_gap",
         Warning,
-        "In the last day, an archived object was found missing or damaged, or log was purged before its upload.",
+        "In the last day, an archived object was found missing or damaged, or log entries were purged before their upload.",
         "how-to/disaster-recovery.md#alarms",
     ),
 ];
