@@ -130,7 +130,7 @@ pub enum MqttCommand {
         rookery mqtt bench pairs --clients 1000 --rate 5000 --qos 1\n  \
         rookery mqtt bench conn --clients 10000")]
     Bench(BenchArgs),
-    /// Subscribe and print each message's topic and payload on one line. With -o json, print all fields, with
+    /// Subscribe and print each message's topic and payload on one line. With -o json, print JSON Lines, with
     /// binary payloads in hex.
     ///
     /// Reconnects automatically. To avoid missing messages while disconnected, use --client-id, --session-expiry
