@@ -3,7 +3,6 @@
 import { html, render } from 'htm/preact'
 import { useEffect, useReducer, useState } from 'preact/hooks'
 import { Chat } from './chat.js'
-import { unread } from './conversation.js'
 import { List } from './parts/list.js'
 import { LogIn } from './parts/login.js'
 import { Talk } from './parts/talk.js'
@@ -28,9 +27,7 @@ function Talks({ login, out }) {
   const [, changed] = useReducer((count) => count + 1, 0)
   const [chat] = useState(() => new Chat(login, () => changed(undefined)))
   const [key, open] = useAddress()
-  const count = [...chat.conversations.values()]
-    .filter(({ key }) => chat.knows(key))
-    .reduce((sum, one) => sum + unread(one, login.uid), 0)
+  const count = chat.client.conversations.filter(({ key }) => chat.knows(key)).reduce((sum, one) => sum + one.unread, 0)
 
   useEffect(() => void chat.start(), [chat])
   useEffect(() => {

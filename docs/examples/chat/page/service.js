@@ -46,7 +46,7 @@ export const service = {
    * The entries of a conversation that this device cannot read from the stream.
    * @param {string} key
    * @param {number} offset how far back it has read
-   * @returns {Promise<import('./history.js').Entry[]>}
+   * @returns {Promise<import('rookery-chat-client').Entry[]>}
    */
   backfill: (key, offset) => call('GET', `backfill?${new URLSearchParams({ of: key, offset: String(offset) })}`),
 

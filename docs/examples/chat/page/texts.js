@@ -55,7 +55,7 @@ export const texts = {
   again: 'Not sent. Try again',
   sending: 'Sending',
   sent: 'Sent',
-  received: 'Delivered',
+  delivered: 'Delivered',
   read: 'Read',
   open: 'Save',
   picture: 'Picture',
@@ -81,11 +81,11 @@ export const texts = {
   /** @param {number} bytes */
   size: (bytes) => (bytes < 1e6 ? `${Math.ceil(bytes / 1e3)} kB` : `${(bytes / 1e6).toFixed(1)} MB`),
 
-  /** @param {number} at seconds since 1970 */
-  time: (at) => time.format(at * 1000),
-  /** @param {number} at seconds since 1970 */
+  /** @param {number} at Unix milliseconds */
+  time: (at) => time.format(at),
+  /** @param {number} at Unix milliseconds */
   day(at) {
-    const days = Math.round((new Date().setHours(0, 0, 0, 0) - new Date(at * 1000).setHours(0, 0, 0, 0)) / 86_400_000)
-    return days === 0 ? 'Today' : days === 1 ? 'Yesterday' : day.format(at * 1000)
+    const days = Math.round((new Date().setHours(0, 0, 0, 0) - new Date(at).setHours(0, 0, 0, 0)) / 86_400_000)
+    return days === 0 ? 'Today' : days === 1 ? 'Yesterday' : day.format(at)
   }
 }

@@ -1,9 +1,9 @@
 // The work queue's worker. Jobs wait in the cluster while the service is down, and may run twice, so each is idempotent.
 
 import { connect } from 'mqtt'
-import { endpoints } from '../page/endpoints.js'
-import { CONTACTS_CHANGED, DEVICE_KINDS, decodeMessage, encodeNotice, fileId, PRESENCE } from '../page/formats.js'
+import { CONTACTS_CHANGED, DEVICE_KINDS, decodeMessage, encodeNotice, fileId, PRESENCE } from '../client/src/formats.js'
 import { AGENT_USER } from './access.js'
+import { endpoints } from './endpoints.js'
 import { QUEUE } from './provision.js'
 
 export class Agent {

@@ -12,11 +12,11 @@
 import { appendFile, mkdir, readdir, readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { fileId, SENDER } from '../page/formats.js'
-import { parse } from '../page/history.js'
+import { fileId, SENDER } from '../client/src/formats.js'
+import { parse } from '../client/src/records.js'
 import { ifMissing } from './http.js'
 
-/** @typedef {import('../page/history.js').Entry} Entry */
+/** @typedef {import('../client/src/records.js').Entry} Entry */
 
 const FLOW = 'chat-history'
 const DRAIN_TIMEOUT_MS = 30_000

@@ -1,6 +1,6 @@
 // Keeps the directory's groups and the broker's in step. The broker subscribes every device of a member.
 
-import { CONTACTS_CHANGED, encodeNotice, JOINED_GROUP } from '../page/formats.js'
+import { CONTACTS_CHANGED, encodeNotice, JOINED_GROUP } from '../client/src/formats.js'
 import { Refusal } from './http.js'
 
 export class Groups {

@@ -1,7 +1,9 @@
 // The history that devices cannot read from the stream themselves, and the agent's lookups. The HTTP API applies no ACL,
 // so callers must check that the user is a participant.
 
-import { applyRecalls, parse } from '../page/history.js'
+import { parse } from '../client/src/records.js'
+
+/** @typedef {import('../client/src/records.js').Entry} Entry */
 
 export class History {
   /**
@@ -55,4 +57,16 @@ export class History {
     }
     return { items: archived?.items ?? items, isArchived: Boolean(archived), offsets }
   }
+}
+
+/**
+ * Removes the content of the messages that their senders have recalled.
+ * @param {Entry[]} entries
+ * @returns {Entry[]}
+ */
+function applyRecalls(entries) {
+  const recalled = new Set(entries.flatMap(({ gone, from }) => (gone ? [`${gone} ${from}`] : [])))
+  return entries.map((entry) =>
+    entry.id && recalled.has(`${entry.id} ${entry.from}`) ? { ...entry, items: [] } : entry
+  )
 }

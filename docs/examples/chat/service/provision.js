@@ -1,6 +1,6 @@
 // What the chat needs in the cluster: a stream, a work queue, three flows and an ACL rule.
 
-import { RECALL, SENDER, STREAM } from '../page/formats.js'
+import { RECALL, SENDER, STREAM } from '../client/src/formats.js'
 
 export const QUEUE = 'chat-agent'
 export const JOBS = 'chat/jobs/+'

@@ -1,7 +1,7 @@
 // A client of the cluster's HTTP API that fails over to the next node.
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { STREAM } from '../page/formats.js'
+import { STREAM } from '../client/src/formats.js'
 
 const TIMEOUT_MS = 5_000
 const ROUNDS = 5
@@ -20,7 +20,7 @@ export class Rookery {
    * The messages of one topic, up to the end of the stream.
    * @param {string} topic
    * @param {string} start
-   * @returns {AsyncGenerator<import('../page/reader.js').StreamRecord & { offset: number }>}
+   * @returns {AsyncGenerator<import('../client/src/reader.js').StreamRecord & { offset: number }>}
    */
   async *readStream(topic, start) {
     for (let end = false; !end; ) {

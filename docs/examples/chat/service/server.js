@@ -196,7 +196,7 @@ function pageHeaders(mediaUrl) {
     `img-src 'self' ${media}`,
     `media-src 'self' ${media}`,
     `connect-src 'self' ws: wss: ${media}`,
-    // MQTT.js runs its timers in a worker, because browsers throttle those of background tabs.
+    // MQTT.js and the chat client run their timers in workers, because browsers throttle those of background tabs.
     'worker-src blob:',
     "base-uri 'none'",
     "form-action 'none'",
@@ -209,6 +209,7 @@ function pageHeaders(mediaUrl) {
 function pageFile(path) {
   const [, lib, name] = path.split('/')
   if (lib === 'lib' && PACKAGES.includes(name)) return join(ROOT, 'node_modules', normalize(path.slice('/lib'.length)))
+  if (lib === 'client') return join(ROOT, 'client/src', normalize(path.slice('/client'.length)))
   return join(ROOT, 'page', normalize(path === '/' ? '/index.html' : path))
 }
 

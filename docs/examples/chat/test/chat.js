@@ -10,9 +10,9 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { connect } from 'mqtt'
 import { chromium } from 'playwright-core'
-import { decodeMessage, decodeNotice, encodeMessage, FORCED_OFF, newId, TEXT } from '../page/formats.js'
-import { History } from '../page/history.js'
-import { READER_PREFIX, StreamReader } from '../page/reader.js'
+import { decodeMessage, decodeNotice, encodeMessage, FORCED_OFF, newId, TEXT } from '../client/src/formats.js'
+import { ChatClient } from '../client/src/index.js'
+import { READER_PREFIX } from '../client/src/reader.js'
 import { Rookery } from '../service/rookery.js'
 
 /** For a busy machine: a test that passes never waits so long. */
@@ -160,7 +160,7 @@ export async function startPhone({ url, nodes }, name) {
   }
   /** What came: texts, and the types of notices. @type {(string | number)[]} */
   const came = []
-  /** @type {import('../page/formats.js').Notice[]} */
+  /** @type {import('../client/src/formats.js').Notice[]} */
   const notices = []
   const client = connect(options)
   client.on('message', (topic, payload) => {
@@ -177,7 +177,7 @@ export async function startPhone({ url, nodes }, name) {
   let lastMs = 0
   /**
    * @param {string} to `u/UID` or `g/GID`
-   * @param {import('../page/formats.js').Item[]} items
+   * @param {import('../client/src/formats.js').Item[]} items
    * @param {{ from?: string, properties?: Record<string, string>, expiry?: number }} [options] `from`: in the payload
    * @returns {Promise<string>} the message's id
    */
@@ -201,16 +201,34 @@ export async function startPhone({ url, nodes }, name) {
     const headers = { authorization: `Bearer ${token}` }
     return fetch(`${url}/api/${path}`, { method: body ? 'POST' : 'GET', headers, body: JSON.stringify(body) })
   }
-  const reader = new StreamReader(client)
-  const get = async (/** @type {string} */ path) => (await call(path)).json()
+  /** @type {Promise<import('../page/store.js').Login> | undefined} */
+  let pcLogin
+  /**
+   * Runs a new chat client, with nothing stored, as this user's PC.
+   * @template T
+   * @param {(client: ChatClient) => Promise<T>} use
+   */
+  async function withClient(use) {
+    pcLogin ??= call('login', { login: name, password: passwordOf(name), device: 'pc' }).then((login) => login.json())
+    const { clientid: clientId, token: password } = await pcLogin
+    /** @type {import('../client/src/index.js').Options['backfill']} */
+    const backfill = async (key, offset) => (await call(`backfill?of=${key}&offset=${offset}`)).json()
+    const client = new ChatClient({ org, user: uid, password, clientId, backfill })
+    // The tests provoke refusals, and assert on their effects.
+    client.on('error', () => {})
+    client.connect(nodes.map(({ mqtt }) => `mqtt://${mqtt}`))
+    return use(client).finally(() => client.close())
+  }
   return {
     uid,
     token,
-    /** The page's history code, with nothing loaded yet. */
-    history: () =>
-      new History({ org, uid }, reader.read.bind(reader), {
-        archived: () => get('archived'),
-        backfill: (key, offset) => get(`backfill?of=${key}&offset=${offset}`)
+    withClient,
+    /** A conversation as a new device loads it. @param {string} key */
+    history: (key) =>
+      withClient(async (client) => {
+        const conversation = key.startsWith('g/') ? client.group(key.slice(2)) : client.direct(key.slice(2))
+        await conversation.load()
+        return conversation
       }),
     came,
     notices,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { FORCED_OFF, READ, RECALL, SENDER, TEXT } from '../page/formats.js'
+import { FORCED_OFF, newId, READ, RECALL, SENDER, TEXT } from '../client/src/formats.js'
 import { choose, isConnected, logIn, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
 /** @typedef {import('playwright-core').Page} Page */
@@ -33,6 +33,15 @@ after(async () => {
  * @param {string} state
  */
 const hasState = (page, text, state) => said(page, text).getByRole('img', { name: state }).waitFor()
+
+/**
+ * @param {Page} page
+ * @param {string[]} texts of all messages in the open conversation
+ */
+function shows(page, texts) {
+  const shown = () => page.locator('.message .bubble > :is(p, em)').allTextContents()
+  return until(async () => (await shown()).join() === texts.join(), `the page shows ${texts}`, shown)
+}
 
 test('a message is sent, delivered and read', async () => {
   await choose(ann, 'Bob Chen')
@@ -110,7 +119,8 @@ test('a forged sender is shown under the real name, and cannot recall', async ()
   await cleo.send('g/11', [{ kind: RECALL, co: id }], asAnn)
   await cleo.send('g/11', [{ kind: TEXT, co: 'Take the day off' }], asAnn)
   for (const page of [ann, bob]) {
-    assert.equal(await said(page, 'Take the day off').locator('strong').textContent(), 'Cleo Diaz')
+    await said(page, 'Take the day off').waitFor()
+    assert.equal(await page.locator('.message strong').last().textContent(), 'Cleo Diaz')
     assert.equal(await said(page, 'We open at six').count(), 1)
   }
   await cleo.stop()
@@ -214,7 +224,7 @@ test('a new member scrolls back through the broker, and a former member cannot',
   await writer.send(key, [{ kind: TEXT, co: 'step again' }], { properties: { id: ids[3] } })
   await writer.send(key, [{ kind: RECALL, co: ids[60] }])
   await Promise.all(ids.slice(0, 15).map((co) => writer.send(key, [{ kind: READ, co }])))
-  await assert.rejects(phone.history().read(key), /Not authorized/)
+  await assert.rejects(phone.history(key), /Not authorized/)
 
   const dan = await open(browser, chat.url, 'dan')
   await dan.route('**/api/backfill?*', (route) => route.fulfill({ json: [] }))
@@ -222,33 +232,64 @@ test('a new member scrolls back through the broker, and a former member cannot',
   await choose(dan, 'Recipes')
   const older = dan.getByRole('button', { name: 'Show older messages' })
   const expected = lines.with(60, 'This message was recalled.')
-  const shown = () => dan.locator('.message .bubble > :is(p, em)').allTextContents()
-  /** @param {number} count */
-  const shows = (count) =>
-    until(async () => (await shown()).join() === expected.slice(-count).join(), `the last ${count} messages`, shown)
-  await shows(50)
+  const showsLast = (/** @type {number} */ count) => shows(dan, expected.slice(-count))
+  await showsLast(50)
   await older.click()
-  await shows(100)
+  await showsLast(100)
 
-  // This recall arrives live, before the page has read its message.
+  // This recall arrives live, before the page shows its message.
   await writer.send(key, [{ kind: RECALL, co: ids[5] }])
   expected[5] = expected[60]
   expected.push('Enjoy')
   await writer.say(key, 'Enjoy')
-  await shows(101)
-  // Each click adds a page, and one more for the live message, which the history does not count.
-  for (const count of [152, 203, 231]) {
+  await showsLast(101)
+  for (const count of [151, 201, 231]) {
     await older.click()
-    await shows(count)
+    await showsLast(count)
   }
   await older.waitFor({ state: 'detached' })
 
   await writer.call(`groups/${gid}`, { remove: [phone.uid] })
   await dan.locator('.entry', { hasText: 'Recipes' }).waitFor({ state: 'detached' })
   const isRefused = (/** @type {Error} */ error) => /Not authorized/.test(error.message)
-  const read = () => phone.history().read(key)
+  const read = () => phone.history(key)
   await until(() => read().then(() => false, isRefused), "the former member's node refuses the read")
   await dan.context().close()
+})
+
+test('the history and the outbox that release 0.3 stored are kept', async () => {
+  const phone = await startPhone(chat, 'cleo')
+  const [stored, recalled] = [await phone.say('u/4', 'In the stream'), await phone.say('u/4', 'To be recalled')]
+  const dan = await open(browser, chat.url, 'dan')
+  const cleo = await open(browser, chat.url, 'cleo')
+  // The page must not run while its storage is replaced.
+  await cleo.route('**/blank', (route) =>
+    route.fulfill({ contentType: 'text/html', body: '<link rel=icon href=data:,>' })
+  )
+  await cleo.goto(`${chat.url}/blank`)
+  /** @type {(id: string, co: string, state?: string) => object} */
+  const old = (id, co, state) => ({ id, at: 1, from: '3', items: co ? [{ kind: TEXT, co }] : [], state })
+  const messages = [
+    old(newId(1), 'Only in this browser'),
+    old(newId(2), 'Never sent', 'sending'),
+    old(stored, 'In the stream', 'sending'),
+    old(recalled, '', 'recalling')
+  ]
+  await cleo.evaluate(
+    (conversation) => {
+      for (const key of Object.keys(localStorage)) if (key.startsWith('rookery-chat/')) localStorage.removeItem(key)
+      localStorage.setItem('of:u/4', JSON.stringify(conversation))
+    },
+    { key: 'u/4', messages, received: {}, read: {}, more: false }
+  )
+  await cleo.goto(`${chat.url}/#u/4`)
+  await choose(dan, 'Cleo Diaz')
+  const expected = ['In the stream', 'This message was recalled.', 'Never sent']
+  await shows(dan, expected)
+  await cleo.reload()
+  await hasState(cleo, 'Never sent', 'Read')
+  await shows(cleo, ['Only in this browser', ...expected])
+  await Promise.all([phone.stop(), cleo.context().close(), dan.context().close()])
 })
 
 test('a second browser logs the first one off, and says so', async () => {
@@ -314,4 +355,101 @@ test('a new device gets its history after a node was killed', async () => {
   const group = ['Ann Berg', 'We open at six', 'Cleo Diaz', 'This message was recalled.', 'Take the day off']
   assert.deepEqual(shown.slice(0, group.length), group)
   await ann.locator('.entry', { hasText: 'Bob Chen' }).locator('.online').waitFor()
+})
+
+test('all windows agree after a kill, a freeze, an offline user, two tabs and a wrong clock', async (context) => {
+  /** A killed node is restarted, and the cluster tolerates the next failure once it is back. */
+  const allNodesAreReady = async () => {
+    for (const { api } of chat.nodes) {
+      await until(async () => (await fetch(`http://${api}/readyz`).catch(() => undefined))?.ok, `${api} is ready`)
+    }
+  }
+  const phone = await startPhone(chat, 'ann')
+  const { gid } = await (await phone.call('groups', { name: 'Storm', members: ['2', '3'] })).json()
+  await phone.stop()
+  await allNodesAreReady()
+
+  // Ann's clock is ten minutes ahead, and the service does not correct it.
+  await ann.addInitScript('{ const { now } = Date; Date.now = () => now() + 600_000 }')
+  await ann.route('**/api/me', async (route) => {
+    const me = await (await route.fetch()).json()
+    await route.fulfill({ json: { ...me, now: me.now + 600_000 } })
+  })
+  await ann.goto(`${chat.url}/?node=2#g/${gid}`)
+  await bob.goto(`${chat.url}/?node=3#g/${gid}`)
+  await isConnected(bob)
+  const tab = await bob.context().newPage()
+  await tab.goto(`${chat.url}/#g/${gid}`)
+  const cleo = await open(browser, chat.url, 'cleo')
+  let isCleoOnline = false
+  await cleo.routeWebSocket(/mqtt/, (socket) => (isCleoOnline ? socket.connectToServer() : socket.close()))
+  await cleo.goto(`${chat.url}/?node=1#g/${gid}`)
+  for (const page of [ann, bob, tab]) await isConnected(page)
+
+  /** @type {string[]} */
+  const expected = []
+  /** @type {(page: Page, text: string) => Promise<void>} */
+  const write = async (page, text) => {
+    expected.push(text)
+    await say(page, text)
+  }
+  const arrives = () => Promise.all([ann, bob, tab].map((page) => shows(page, expected)))
+  await say(cleo, 'written offline')
+  await cleo.reload()
+  await hasState(cleo, 'written offline', 'Sending')
+  await write(ann, 'from the future')
+  await arrives()
+  await write(tab, 'from the second tab')
+  await arrives()
+
+  // Ann fails over to the third node, which Bob uses too.
+  process.kill(chat.nodes[1].pid, 'SIGKILL')
+  await write(ann, 'during the kill')
+  await arrives()
+  await hasState(ann, 'during the kill', 'Read by Bob Chen')
+  await allNodesAreReady()
+
+  const { pid } = chat.nodes[2]
+  const thaw = () => process.kill(pid, 'SIGCONT')
+  context.after(thaw)
+  process.kill(pid, 'SIGSTOP')
+  await write(ann, 'during the freeze')
+  // Bob is idle. Skipping 20 s of his silence leaves him the same 10 s as Ann.
+  await bob.evaluate('{ const now = performance.now.bind(performance); performance.now = () => now() + 20_000 }')
+  const notices = (/** @type {Page} */ page) =>
+    page.waitForFunction(() => document.querySelector('.list .busy'), undefined, { timeout: 10_000, polling: 20 })
+  await Promise.all([ann, bob, tab].map(notices))
+  await arrives()
+  thaw()
+  await hasState(ann, 'during the freeze', 'Read by Bob Chen')
+
+  for (const page of [ann, bob, tab]) await choose(page, 'Dan Ekow')
+  await choose(cleo, 'Dan Ekow')
+  isCleoOnline = true
+  expected.push('written offline')
+  /** @type {(page: Page, count: number) => Promise<void>} */
+  const hasUnread = (page, count) =>
+    page.locator('.entry', { hasText: 'Storm' }).getByLabel(`${count} unread`, { exact: true }).waitFor()
+  await Promise.all([hasUnread(ann, 1), hasUnread(bob, 1), hasUnread(tab, 1), hasUnread(cleo, 4)])
+  await choose(cleo, 'Storm')
+  await hasState(cleo, 'written offline', 'Sent')
+
+  // Reading in one tab clears the other's badge.
+  await choose(tab, 'Storm')
+  await bob.locator('.entry', { hasText: 'Storm' }).locator('.count').waitFor({ state: 'detached' })
+  await hasState(cleo, 'written offline', 'Read by Bob Chen')
+  for (const page of [ann, bob]) await choose(page, 'Storm')
+  for (const page of [ann, bob, tab, cleo]) await shows(page, expected)
+
+  // The second tab takes the connection over from a suspended one, and hands it back when it closes.
+  const devTools = await bob.context().newCDPSession(bob)
+  await devTools.send('Debugger.enable')
+  await devTools.send('Debugger.pause')
+  await write(tab, 'while the first tab is suspended')
+  await shows(ann, expected)
+  await devTools.send('Debugger.resume')
+  await arrives()
+  await tab.close()
+  await write(bob, 'from the last tab')
+  for (const page of [ann, bob, cleo]) await shows(page, expected)
 })

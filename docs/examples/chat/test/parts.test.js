@@ -5,8 +5,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import * as conversations from '../page/conversation.js'
-import * as formats from '../page/formats.js'
+import * as formats from '../client/src/formats.js'
+import { Timeline } from '../client/src/timeline.js'
 import { Directory } from '../service/directory.js'
 
 const { decodeMessage, decodeNotice, encodeMessage, encodeNotice, idOf, newId, SENDER, TEXT } = formats
@@ -46,40 +46,61 @@ test('ids are in the order of time, and a message without one gets the same each
 })
 
 /**
- * @param {number} at
+ * @param {number} clock the sender's, which is in the ID
  * @param {string} from
+ * @param {number} [offset]
  */
-const message = (at, from) => ({ id: `${at}`.padStart(13, '0'), at, from, items: [{ kind: TEXT, co: `${at}` }] })
-
-test('messages are ordered and deduplicated, and a recalled one stays recalled', () => {
-  const conversation = conversations.empty('u/2')
-  const ids = () => conversation.messages.map(({ at }) => at)
-  for (const at of [3, 1, 2, 3, 1]) conversations.insert(conversation, message(at, '2'))
-  assert.deepEqual(ids(), [1, 2, 3])
-  conversations.recall(conversation, message(2, '2').id, '1')
-  assert.equal(conversation.messages[1].items.length, 1, 'only its sender can')
-  conversations.recall(conversation, message(2, '2').id, '2')
-  conversations.insert(conversation, message(2, '2'))
-  assert.equal(conversation.messages[1].items.length, 0)
-  assert.equal(conversations.unread(conversation, '1'), 2)
-
-  const past = { received: {}, read: { 1: message(1, '2').id }, more: true }
-  conversations.merge(conversation, { ...past, messages: [message(3, '2'), message(4, '2')] })
-  assert.deepEqual(ids(), [1, 2, 3, 4])
-  assert.equal(conversations.unread(conversation, '1'), 2)
-  // Between 4 and 8 there may be others: it begins anew, and the service has the rest.
-  conversations.merge(conversation, { ...past, messages: [message(8, '2')] })
-  assert.deepEqual(ids(), [8])
-  assert.equal(conversation.more, true)
-  // The tombstone of an old message does not hide a gap.
-  conversations.merge(conversation, { ...past, messages: [{ ...message(1, '2'), items: [] }, message(12, '2')] })
-  assert.deepEqual(ids(), [1, 12])
+const message = (clock, from, offset) => ({
+  id: `${clock}`.padStart(13, '0'),
+  at: clock,
+  from,
+  items: [{ kind: TEXT, co: `${clock}` }],
+  offset
 })
 
-test("a message with another sender's id does not hide that message", () => {
-  const conversation = conversations.empty('g/11')
-  for (const from of ['2', '1', '2', '1']) conversations.insert(conversation, message(1, from))
-  assert.deepEqual(conversation.messages, [message(1, '1'), message(1, '2')])
+/** @param {import('../client/src/records.js').Entry[]} entries */
+function timelineOf(entries) {
+  const timeline = new Timeline()
+  for (const entry of entries) timeline.add(entry)
+  return timeline
+}
+
+/** @param {import('../client/src/timeline.js').Row[]} rows */
+const texts = (rows) => rows.map(({ items }) => items[0]?.co)
+
+test('order, deduplication, recalls and receipts do not depend on clocks or on the order of loading', () => {
+  const entries = [
+    message(9, '2', 10),
+    message(5, '2', 11),
+    { gone: message(5, '2').id, from: '2' },
+    { gone: message(7, '2').id, from: '2', position: 12 },
+    { read: { 1: message(7, '2').id } },
+    message(1, '3', 13),
+    message(9, '2', 14),
+    // Another sender reuses an ID, which neither hides the message nor advances the receipt.
+    message(7, '3', 15)
+  ]
+  for (const timeline of [entries, entries.toReversed()].map(timelineOf)) {
+    assert.deepEqual(texts(timeline.rows()), ['9', undefined, undefined, '1', '7'])
+    assert.deepEqual(texts(timeline.rows().filter((row) => !timeline.covers('read', '1', row))), ['1', '7'])
+  }
+})
+
+test('a direct message that arrives late takes its position, and is unread', () => {
+  const late = { ...message(1, '2', 20), position: 10 }
+  const timeline = timelineOf([message(2, '2', 11), { read: { 1: message(2, '2').id } }, late])
+  assert.deepEqual(texts(timeline.rows()), ['1', '2'])
+  assert.deepEqual(texts(timeline.rows().filter((row) => !timeline.covers('read', '1', row))), ['1'])
+})
+
+test('cached messages are hidden behind a gap, and kept if the stream lacks them', () => {
+  const rows = [message(1, '2'), message(2, '2', 5), message(3, '2', 900)]
+  const messages = rows.map((row) => ({ ...row, position: row.offset }))
+  const timeline = new Timeline({ messages, received: {}, read: {} })
+  timeline.add(message(4, '2', 50))
+  timeline.dropOffsetsFrom(51)
+  assert.deepEqual(texts(timeline.rows(40)), ['4'])
+  assert.deepEqual(texts(timeline.rows()), ['1', '3', '2', '4'])
 })
 
 test('the sender is the stamp, and a message without one is dropped', () => {

@@ -6,6 +6,7 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { connectAsync } from 'mqtt'
 import {
   CONTACTS_CHANGED,
@@ -16,8 +17,8 @@ import {
   RECALL,
   SENDER,
   TEXT
-} from '../page/formats.js'
-import { StreamReader } from '../page/reader.js'
+} from '../client/src/formats.js'
+import { StreamReader } from '../client/src/reader.js'
 import { choose, open, said, say, startBrowser, startChat, startPhone, until } from './chat.js'
 
 /** @typedef {Awaited<ReturnType<typeof startPhone>>} Phone */
@@ -93,20 +94,9 @@ after(async () => {
  * @param {Phone} phone
  * @param {string} key
  */
-const history = (phone, key) => phone.history().read(key)
+const history = (phone, key) => phone.history(key)
 
-/**
- * What a new device lists.
- * @param {Phone} phone
- */
-async function recentOf(phone) {
-  const { groups } = await (await phone.call('me')).json()
-  const pages = []
-  for await (const page of phone.history().recent(Object.keys(groups))) pages.push(page)
-  return Object.fromEntries(pages)
-}
-
-/** @param {import('../page/conversation.js').Past} page */
+/** @param {import('../client/src/index.js').Conversation} conversation */
 const contents = ({ messages }) => messages.map(({ items }) => items[0]?.co)
 
 /**
@@ -115,7 +105,7 @@ const contents = ({ messages }) => messages.map(({ items }) => items[0]?.co)
  * @param {string} content
  */
 async function rawSenders(phone, content) {
-  const { records } = await new StreamReader(phone.client).read('/e/acme/im/#', 1_000)
+  const { records } = await new StreamReader(phone.client).read('/e/acme/im/#', { last: 1_000 })
   const matching = records.filter(({ payload }) => decodeMessage(payload)?.items[0]?.co === content)
   return matching.map(({ properties }) => properties[SENDER])
 }
@@ -151,10 +141,11 @@ test("an earlier release's history and files open, and the backlog of its flow i
 
   const expected = ['archived', KEPT_FILE, undefined, 'in the backlog', 'in the stream']
   assert.deepEqual(contents(await history(bob, 'u/1')), expected)
-  const recent = await recentOf(ann)
-  assert.deepEqual(contents(recent['u/2']), expected)
-  assert.deepEqual(recent['u/2'].read, { 2: '0000000000001' })
-  assert.deepEqual(contents(recent['g/11']), ['archived'])
+  assert.deepEqual(await (await ann.call('archived')).json(), ['u/2'])
+  const direct = await history(ann, 'u/2')
+  assert.deepEqual(contents(direct), expected)
+  assert.deepEqual(direct.messages[0].readBy, ['2'])
+  assert.deepEqual(contents(await history(ann, 'g/11')), ['archived'])
   assert.equal(await chat.rookery.callIfFound('GET', 'flows/chat-history'), undefined)
   assert.equal(await (await fetch(chat.url + KEPT_FILE)).text(), 'old')
   assert.equal(await download(RECALLED_FILE), 404)
@@ -171,7 +162,7 @@ test("an earlier release's history and files open, and the backlog of its flow i
 test('nobody reads a history that is not theirs, over HTTP or MQTT', async () => {
   await ann.say('u/2', 'private')
   const eve = await connect('eve')
-  assert.deepEqual(await recentOf(dan), {})
+  assert.deepEqual(await (await dan.call('archived')).json(), [])
   for (const key of ['u/1', 'u/2', 'u/4']) assert.deepEqual((await history(dan, key)).messages, [])
   for (const of of ['g/11', 'g/12', 'g/+', 'u/+', 'u/#', 'u/5', 'u/1/../2', 'u/__proto__', '#']) {
     assert.equal((await dan.call(`backfill?${new URLSearchParams({ of })}`)).status, 404, of)
@@ -184,7 +175,7 @@ test('nobody reads a history that is not theirs, over HTTP or MQTT', async () =>
 
   // A wildcard is granted, but yields only the reader's own topics.
   await Promise.all([ann.say('g/11', 'members only'), eve.say('u/5', 'note')])
-  const { records } = await new StreamReader(eve.client).read('#', 1_000)
+  const { records } = await new StreamReader(eve.client).read('#', { last: 1_000 })
   assert.deepEqual([...new Set(records.map(({ topic }) => topic))], ['/e/hill/im/u/5'])
 
   const denied = [
@@ -220,13 +211,56 @@ test('a conversation pages back to its start, past other traffic, duplicates and
   await writer.send(`u/${reader.uid}`, [{ kind: TEXT, co: 'expires' }], { expiry: 1 })
   await until(async () => !contents(await history(reader, `u/${writer.uid}`)).includes('expires'), 'it has expired')
 
-  const pager = reader.history()
-  for (const count of [50, 100, 150]) {
-    const page = await pager.read(`u/${writer.uid}`, count)
-    assert.deepEqual(contents(page), texts.slice(-count))
-    assert.equal(page.more, count < texts.length)
-  }
+  await reader.withClient(async (client) => {
+    const conversation = client.direct(writer.uid)
+    for (const count of [50, 100, 150]) {
+      await (count === 50 ? conversation.load() : conversation.loadOlder())
+      assert.deepEqual(contents(conversation), texts.slice(-count))
+      assert.equal(conversation.hasOlder, count < texts.length)
+      assert.equal(conversation.unread, texts.length)
+    }
+  })
 })
+
+test('direct messages that cross have one order for both users, also after a recall', async () => {
+  const [one, other] = await Promise.all(['p12', 'p13'].map(connect))
+  /** @type {(phone: Phone, peer: Phone) => Promise<unknown>} */
+  const talk = (phone, peer) =>
+    phone.withClient(async (client) => {
+      const conversation = client.direct(peer.uid)
+      await conversation.load()
+      const ids = []
+      for (let n = 0; n < 20; n++) {
+        ids.push(conversation.send(`${phone.uid} ${n}`))
+        await setImmediate()
+      }
+      const isSettled = () => conversation.messages.filter(({ status }) => status !== 'sending').length === 40
+      await until(isSettled, 'all are sent and received')
+      conversation.recall(ids[7])
+      await until(() => isSettled() && contents(conversation).filter(Boolean).length === 38, 'both are recalled')
+      return contents(conversation)
+    })
+  const [order, otherOrder] = await Promise.all([talk(one, other), talk(other, one)])
+  assert.deepEqual(otherOrder, order)
+  await agentIsIdle()
+  assert.deepEqual(contents(await history(one, `u/${other.uid}`)), order)
+  assert.deepEqual(contents(await history(other, `u/${one.uid}`)), order)
+})
+
+test('a refused or oversized message fails, and does not block the outbox', () =>
+  dan.withClient(async (client) => {
+    const [group, direct] = [client.group('11'), client.direct('114')]
+    const id = group.send('not a member')
+    direct.send('x'.repeat(20 << 20))
+    direct.send('fits')
+    const statuses = () => [...group.messages, ...direct.messages].map(({ status }) => status)
+    await until(() => statuses().join() === 'failed,sent,failed', 'only one is sent', statuses)
+    assert.match(String(group.messages[0].error), /Not authorized/)
+    group.recall(id)
+    assert.deepEqual(group.messages, [])
+    assert.throws(() => group.send([]), { code: 'invalid' })
+    assert.throws(() => client.group('a/#'), { code: 'invalid' })
+  }))
 
 test('a message from an MQTT 3.1.1 app, which has no copy, is in the history of both users', async () => {
   const [sender, receiver] = await Promise.all(['p8', 'p9'].map(connect))
@@ -248,10 +282,12 @@ test('a delivery tick follows the PUBACK of the receiver, and is in the history'
   const key = `u/${away.uid}`
   const id = await ann.say(key, 'queued')
   const later = await ann.say('u/4', 'delivered')
-  await until(async () => (await history(ann, 'u/4')).received[4] === later, 'the tick of an online receiver')
-  assert.deepEqual((await history(ann, key)).received, {})
+  /** @type {(key: string, id: string) => Promise<string | undefined>} */
+  const status = async (key, id) => (await history(ann, key)).messages.find((message) => message.id === id)?.status
+  await until(async () => (await status('u/4', later)) === 'delivered', 'the tick of an online receiver')
+  assert.equal(await status(key, id), 'sent')
   away.client.reconnect()
-  await until(async () => (await history(ann, key)).received[away.uid] === id, 'the tick after the reconnect')
+  await until(async () => (await status(key, id)) === 'delivered', 'the tick after the reconnect')
 })
 
 test("only its sender's recall deletes a file", async () => {
@@ -285,7 +321,6 @@ test("a recall erases the message, its retransmission and its copies, but not an
   await sender.send(back, [{ kind: TEXT, co: 'another conversation' }], sameId)
   await receiver.send(back, [{ kind: TEXT, co: 'another sender' }], sameId)
   for (const phone of [sender, receiver]) assert.equal((await rawSenders(phone, 'secret')).length, 2)
-  const [{ at }] = (await history(receiver, back)).messages
 
   await sender.send(to, [{ kind: RECALL, co: id }])
   await until(async () => !(await rawSenders(receiver, 'secret')).length, 'the message is erased')
@@ -294,7 +329,7 @@ test("a recall erases the message, its retransmission and its copies, but not an
     assert.deepEqual(await rawSenders(phone, 'secret'), [])
     assert.deepEqual(await rawSenders(phone, 'another sender'), [receiver.uid])
     const { messages } = await history(phone, phone === sender ? to : back)
-    assert.deepEqual(messages[0], { id, at, from: sender.uid, items: [] })
+    assert.deepEqual([messages[0].id, messages[0].from, messages[0].items], [id, sender.uid, []])
   }
   assert.equal((await rawSenders(sender, 'another conversation')).length, 2)
 })
@@ -326,6 +361,25 @@ test('only the owner removes other members, and ownership passes on when the own
     name: 'Night shift',
     members: ['2'],
     owner: '2'
+  })
+})
+
+test('a member who returns and reopens the group gets what was said meanwhile, and new messages', async () => {
+  const { gid } = await (await ann.call('groups', { name: 'Late shift', members: ['2'] })).json()
+  await bob.withClient(async (client) => {
+    await client.group(gid).load()
+    await ann.call(`groups/${gid}`, { remove: ['2'] })
+    await ann.say(`g/${gid}`, 'meanwhile')
+    await ann.call(`groups/${gid}`, { add: ['2'] })
+    client.forgetGroup(gid)
+    const group = client.group(gid)
+    await group.load()
+    await ann.say(`g/${gid}`, 'live')
+    await until(
+      () => contents(group).join() === 'meanwhile,live',
+      'both arrive',
+      () => contents(group)
+    )
   })
 })
 

@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
-import { encodeMessage, TEXT } from '../page/formats.js'
+import { encodeMessage, TEXT } from '../client/src/formats.js'
 import { startBrowser, startChat } from './chat.js'
 
 const MINUTE_MS = 60_000
@@ -92,7 +92,8 @@ async function run(port, name, minutes, payload) {
         clientId: login.clientid,
         username: login.uid,
         password: login.token,
-        keepalive: 60
+        // The chat client's idle ping interval.
+        keepalive: 22
       })
       Object.assign(window, { client })
     },

@@ -2,7 +2,7 @@
 
 import { html } from 'htm/preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { DOCUMENT, FILM, ITEMS_MAX, PICTURE, SLIDES, SOUND, TEXT } from '../formats.js'
+import { DOCUMENT, FILM, ITEMS_MAX, PICTURE, SLIDES, SOUND, TEXT } from 'rookery-chat-client/formats.js'
 import { Refused, service } from '../service.js'
 import { texts } from '../texts.js'
 import { Icon } from './icons.js'
@@ -26,7 +26,7 @@ export function Compose({ chat, to }) {
   const send = async (event) => {
     event.preventDefault()
     if (!canSend) return
-    /** @type {import('../formats.js').Item[]} */
+    /** @type {import('rookery-chat-client/formats.js').Item[]} */
     const items = []
     setError('')
     try {
@@ -36,7 +36,8 @@ export function Compose({ chat, to }) {
         items.push({ kind: kindOf(file), co: url, fn: file.name, ml: size })
       }
       if (text.trim()) items.push({ kind: TEXT, co: text.trim() })
-      while (items.length) chat.send(to, items.splice(0, ITEMS_MAX))
+      while (items.length) chat.conversation(to).send(items.splice(0, ITEMS_MAX))
+      chat.stopTyping()
       setText('')
       setFiles([])
     } catch (error) {

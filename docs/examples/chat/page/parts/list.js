@@ -2,13 +2,13 @@
 
 import { html } from 'htm/preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
-import { unread } from '../conversation.js'
-import { PICTURE, TEXT } from '../formats.js'
+import { PICTURE, TEXT } from 'rookery-chat-client/formats.js'
 import { texts } from '../texts.js'
 import { GroupDialog } from './group.js'
 import { Face, Icon } from './icons.js'
 
 /** @typedef {import('../chat.js').Chat} Chat */
+/** @typedef {import('rookery-chat-client').Conversation} Conversation */
 
 const ENTRIES_MAX = 100
 
@@ -17,8 +17,9 @@ export function List({ chat, open, choose, logOut }) {
   const [wanted, setWanted] = useState('')
   const [isMaking, setMaking] = useState(false)
   const { people, groups, organisation } = chat.seen
+  const conversations = new Map(chat.client.conversations.map((conversation) => [conversation.key, conversation]))
   /** @param {string} key */
-  const lastId = (key) => chat.conversations.get(key)?.messages.at(-1)?.id ?? ''
+  const lastTime = (key) => conversations.get(key)?.messages.at(-1)?.time ?? 0
   const query = wanted.trim().toLowerCase()
   const matches = useMemo(() => {
     const all = [
@@ -27,12 +28,12 @@ export function List({ chat, open, choose, logOut }) {
     ]
     return all.filter(({ name }) => name.toLowerCase().includes(query))
   }, [people, groups, query])
-  const active = matches.filter(({ key }) => lastId(key)).sort((a, b) => (lastId(a.key) < lastId(b.key) ? 1 : -1))
-  const found = [...active, ...matches.filter(({ key }) => !lastId(key))].slice(0, ENTRIES_MAX)
+  const active = matches.filter(({ key }) => lastTime(key)).sort((a, b) => lastTime(b.key) - lastTime(a.key))
+  const found = [...active, ...matches.filter(({ key }) => !lastTime(key))].slice(0, ENTRIES_MAX)
   const watched = [...new Set([open, ...found.map(({ key }) => key)])].filter(
     (key) => key.startsWith('u/') && chat.knows(key)
   )
-  useEffect(() => chat.watch(watched.map((key) => key.slice(2))), [watched.sort().join(), chat.connections])
+  useEffect(() => chat.watch(watched.map((key) => key.slice(2))), [watched.sort().join()])
 
   /** Arrows go through the list. @param {KeyboardEvent} event */
   const walk = (event) => {
@@ -61,7 +62,7 @@ export function List({ chat, open, choose, logOut }) {
         ${found.map(
           ({ key, name }) => html`
             <li key=${key}><${Entry} chat=${chat} name=${name} of=${key} isOpen=${key === open}
-              choose=${() => choose(key)} /></li>`
+              conversation=${conversations.get(key)} choose=${() => choose(key)} /></li>`
         )}
         ${found.length ? null : html`<li class="none">${texts.nobodyFound}</li>`}
         ${matches.length > found.length && html`<li class="none">${texts.more(matches.length - found.length)}</li>`}
@@ -76,17 +77,16 @@ export function List({ chat, open, choose, logOut }) {
     </nav>`
 }
 
-/** @param {{ chat: Chat, name: string, of: string, isOpen: boolean, choose: () => void }} props */
-function Entry({ chat, name, of, isOpen, choose }) {
-  const conversation = chat.conversations.get(of)
+/** @param {{ chat: Chat, name: string, of: string, conversation?: Conversation, isOpen: boolean, choose: () => void }} props */
+function Entry({ chat, name, of, conversation, isOpen, choose }) {
   const last = conversation?.messages.at(-1)
-  const count = conversation ? unread(conversation, chat.login.uid) : 0
-  const isTyping = Object.values(conversation?.typing ?? {}).some((until) => until > Date.now())
+  const count = conversation?.unread ?? 0
+  const isTyping = chat.typists(of).length > 0
   return html`
     <button class="entry" aria-current=${isOpen ? 'true' : undefined} onClick=${choose}>
       <${Face} name=${name} isOnline=${Boolean(chat.online[of.slice(2)]?.length) && of.startsWith('u/')} />
       <span class="name">${name}</span>
-      <time>${last && texts.time(last.at)}</time>
+      <time>${last && texts.time(last.time)}</time>
       <span class="last">${isTyping ? texts.isTyping : last ? summary(chat, last, of) : texts.nothingSaid}</span>
       ${count > 0 && html`<span class="count" aria-label=${texts.unread(count)}>${count}</span>`}
     </button>`
@@ -94,7 +94,7 @@ function Entry({ chat, name, of, isOpen, choose }) {
 
 /**
  * @param {Chat} chat
- * @param {import('../chat.js').Message} message
+ * @param {import('rookery-chat-client').Message} message
  * @param {string} key
  */
 function summary(chat, { from, items }, key) {

@@ -1,26 +1,26 @@
 import { html } from 'htm/preact'
-import { reached } from '../conversation.js'
-import { FILM, fileId, PICTURE, SOUND, TEXT } from '../formats.js'
+import { FILM, fileId, PICTURE, SOUND, TEXT } from 'rookery-chat-client/formats.js'
 import { texts } from '../texts.js'
 import { Icon } from './icons.js'
 
 /** @typedef {import('../chat.js').Chat} Chat */
-/** @typedef {import('../chat.js').Message} Message */
-/** @typedef {import('../formats.js').Item} Item */
+/** @typedef {import('rookery-chat-client').Message} Message */
+/** @typedef {import('rookery-chat-client/formats.js').Item} Item */
 
 /** @param {{ chat: Chat, of: string, message: Message, isFirst: boolean }} props `isFirst`: of several by one person */
 export function Bubble({ chat, of, message, isFirst }) {
   const isMine = message.from === chat.login.uid
   const isGone = !message.items.length
+  const isSent = message.status !== 'sending' && message.status !== 'failed'
   const name = isFirst && !isMine && of.startsWith('g/') && (chat.seen.people[message.from] ?? message.from)
   return html`
     <article class=${`message ${isMine ? 'mine' : ''} ${isFirst ? 'first' : ''}`} data-id=${message.id}>
       ${
         isMine &&
         !isGone &&
-        !message.state &&
+        isSent &&
         html`
-        <button class="quiet recall" title=${texts.recall} onClick=${() => chat.recall(of, message)}>
+        <button class="quiet recall" title=${texts.recall} onClick=${() => chat.conversation(of).recall(message.id)}>
           <${Icon} name="undo" />
         </button>`
       }
@@ -28,8 +28,8 @@ export function Bubble({ chat, of, message, isFirst }) {
         ${name && html`<strong>${name}</strong>`}
         ${isGone ? html`<em>${texts.recalled}</em>` : message.items.map((item) => html`<${Content} item=${item} media=${chat.media} />`)}
         <footer>
-          <time>${texts.time(message.at)}</time>
-          ${isMine && (!isGone || message.state) && html`<${State} chat=${chat} of=${of} message=${message} />`}
+          <time>${texts.time(message.time)}</time>
+          ${isMine && (!isGone || !isSent) && html`<${State} chat=${chat} of=${of} message=${message} />`}
         </footer>
       </div>
     </article>`
@@ -56,17 +56,12 @@ function Content({ item, media }) {
 
 /** How far a message has come. @param {{ chat: Chat, of: string, message: Message }} props */
 function State({ chat, of: key, message }) {
-  if (message.state === 'refused') {
-    return html`<button class="again" onClick=${() => chat.sendAgain(key, message)}>${texts.again}</button>`
+  const { id, status, readBy, error } = message
+  if (status === 'failed') {
+    return html`<button class="again" title=${error} onClick=${() => chat.conversation(key).retry(id)}>${texts.again}</button>`
   }
-  const { received, read } = chat.conversation(key)
-  const readers = reached(read, message).map((uid) => chat.seen.people[uid] ?? uid)
-  const [icon, text, isRead] = message.state
-    ? /** @type {const} */ (['sending', texts.sending])
-    : readers.length
-      ? /** @type {const} */ (['received', key.startsWith('g/') ? texts.readBy(readers) : texts.read, true])
-      : reached(received, message).length
-        ? /** @type {const} */ (['received', texts.received])
-        : /** @type {const} */ (['sent', texts.sent])
-  return html`<span class=${`state ${isRead ? 'read' : ''}`} role="img" aria-label=${text} title=${text}><${Icon} name=${icon} /></span>`
+  const readers = readBy.map((uid) => chat.seen.people[uid] ?? uid)
+  const text = status === 'read' && key.startsWith('g/') ? texts.readBy(readers) : texts[status]
+  const icon = status === 'read' || status === 'delivered' ? 'received' : status
+  return html`<span class=${`state ${status === 'read' ? 'read' : ''}`} role="img" aria-label=${text} title=${text}><${Icon} name=${icon} /></span>`
 }

@@ -2,7 +2,6 @@
 
 import { html } from 'htm/preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { identity, lastOfOthers } from '../conversation.js'
 import { texts } from '../texts.js'
 import { Compose } from './compose.js'
 import { GroupDialog } from './group.js'
@@ -19,7 +18,7 @@ export function Talk({ chat, name: key, back }) {
   const title = gid ? groups[gid].name : people[key.slice(2)]
   const conversation = chat.conversation(key)
   const devices = gid ? [] : (chat.online[key.slice(2)] ?? [])
-  const typing = Object.keys(conversation.typing).filter((uid) => conversation.typing[uid] > Date.now())
+  const typing = chat.typists(key)
   const members = gid ? groups[gid].members.filter((uid) => uid !== chat.login.uid).map((uid) => people[uid]) : []
   const state = !chat.isConnected
     ? texts.connecting
@@ -33,7 +32,9 @@ export function Talk({ chat, name: key, back }) {
 
   useReading(chat, key)
   // On failure the page shows what it has, and tries again with the next connection.
-  useEffect(() => void (chat.isConnected && chat.readLatest(key).catch(() => {})), [chat, key, chat.connections])
+  useEffect(() => {
+    if (chat.isConnected) conversation.load().catch(() => {})
+  }, [conversation, chat.isConnected])
   return html`
     <main class="talk" aria-label=${title}>
       <header>
@@ -55,7 +56,7 @@ export function Talk({ chat, name: key, back }) {
 function Messages({ chat, of: key }) {
   const list = useRef(/** @type {HTMLElement | null} */ (null))
   const isAtEnd = useRef(true)
-  const { messages, more } = chat.conversation(key)
+  const { messages, hasOlder } = chat.conversation(key)
   const last = messages.at(-1)
   // What comes is shown, unless somebody reads further up. Pictures get their height later.
   const follow = () => {
@@ -64,7 +65,7 @@ function Messages({ chat, of: key }) {
   useLayoutEffect(() => {
     isAtEnd.current ||= last?.from === chat.login.uid
     follow()
-  }, [last?.id, last?.items])
+  }, [last?.id, last?.items.length])
   const remember = () => {
     const box = list.current
     if (box) isAtEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 60
@@ -73,22 +74,25 @@ function Messages({ chat, of: key }) {
     const box = /** @type {HTMLElement} */ (list.current)
     const below = box.scrollHeight - box.scrollTop
     // On failure the button stays, for another try.
-    await chat.readOlder(key).catch(() => {})
+    await chat
+      .conversation(key)
+      .loadOlder()
+      .catch(() => {})
     requestAnimationFrame(() => {
       box.scrollTop = box.scrollHeight - below
     })
   }
   return html`
     <div class="messages" ref=${list} onScroll=${remember} onLoadCapture=${follow} role="log" tabindex="0">
-      ${more && html`<button class="quiet older" disabled=${!chat.isConnected} onClick=${showOlder}>${texts.older}</button>`}
+      ${hasOlder && html`<button class="quiet older" disabled=${!chat.isConnected} onClick=${showOlder}>${texts.older}</button>`}
       ${messages.length ? null : html`<p class="none">${texts.noMessages}</p>`}
       ${messages.flatMap((message, index) => {
         const before = messages[index - 1]
-        const isNewDay = !before || texts.day(before.at) !== texts.day(message.at)
-        const isFirst = isNewDay || before.from !== message.from || message.at - before.at > 300
+        const isNewDay = !before || texts.day(before.time) !== texts.day(message.time)
+        const isFirst = isNewDay || before.from !== message.from || message.time - before.time > 300_000
         return [
-          isNewDay && html`<p class="day" key=${`day ${message.id}`}>${texts.day(message.at)}</p>`,
-          html`<${Bubble} key=${identity(message)} chat=${chat} of=${key} message=${message} isFirst=${isFirst} />`
+          isNewDay && html`<p class="day" key=${`day ${message.id}`}>${texts.day(message.time)}</p>`,
+          html`<${Bubble} key=${`${message.id} ${message.from}`} chat=${chat} of=${key} message=${message} isFirst=${isFirst} />`
         ]
       })}
     </div>`
@@ -100,10 +104,10 @@ function Messages({ chat, of: key }) {
  * @param {string} key
  */
 function useReading(chat, key) {
-  const last = lastOfOthers(chat.conversation(key), chat.login.uid)?.id
+  const conversation = chat.conversation(key)
   useEffect(() => {
     const see = () => {
-      if (document.visibilityState === 'visible' && document.hasFocus()) chat.see(key)
+      if (document.visibilityState === 'visible' && document.hasFocus()) conversation.markRead()
     }
     see()
     addEventListener('focus', see)
@@ -112,5 +116,5 @@ function useReading(chat, key) {
       removeEventListener('focus', see)
       document.removeEventListener('visibilitychange', see)
     }
-  }, [chat, key, last])
+  }, [conversation, conversation.messages])
 }

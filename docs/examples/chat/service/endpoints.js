@@ -1,5 +1,3 @@
-// Shared by the page and the agent.
-
 /**
  * The options with which MQTT.js fails over between nodes.
  * @param {string[]} nodes WebSocket URLs with the same scheme and path

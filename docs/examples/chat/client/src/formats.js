@@ -1,4 +1,4 @@
-// What messages and notices look like on the wire. The page, the service and the tests share this file.
+// What messages and notices look like on the wire. The example's service and tests use this file too.
 // All numbers are big-endian.
 
 // What an item of a message is. The first six have a meaning for every app; those from 16 on are this chat's own.
@@ -141,7 +141,7 @@ export function decodeNotice(bytes) {
 }
 
 /**
- * A new id for a message. Ids are in the order of time, so that everybody shows messages in the same order.
+ * A new message ID. It starts with the time, by which clients from before 0.4 order messages.
  * @param {number} now milliseconds since 1970
  */
 export function newId(now) {
