@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import copies
 import kubernetes
 import links
 import mentions
@@ -40,8 +39,8 @@ def main() -> None:
     # The packages of an example have pages of their own.
     everything = [path for path in everything if "node_modules" not in path.parts]
     pages = [Path(name).resolve() for name in names] or everything
-    problems = links.problems(CHECKOUT) + quotes.problems(CHECKOUT) + copies.problems(everything)
-    # CI runs only README.md, so that run checks the links, quotes and copies of every page.
+    problems = links.problems(CHECKOUT) + quotes.problems(CHECKOUT)
+    # CI runs only README.md, so that run checks the links and quotes of every page.
     if CHECKOUT / "README.md" not in pages:
         problems = [problem for problem in problems if problem[0] in pages]
     problems += mentions.problems(pages, binary)

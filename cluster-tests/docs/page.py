@@ -9,7 +9,6 @@
 | ```` ```toml a.toml ````, `n1,n2:/etc/a.toml` | a file that the reader writes; any language |
 | `<!-- sh` … `-->` | such a block, but hidden from the reader; mostly for preparations |
 | `<!-- not run: REASON -->` | the next commands are not run by the test |
-| `<!-- copy of PATH -->` | the next block must have the text of this file |
 | `<!-- set up as in PAGE -->` | first run that page up to its `<!-- end of setup -->`; PAGE is relative |
 | `<!-- takes root -->` | the page is skipped without root |
 | `<!-- Ctrl-C COMMAND -->` | the reader interrupts a command that is still running |
