@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import * as formats from '../client/src/formats.js'
+import { ChatClient } from '../client/src/index.js'
 import { Timeline } from '../client/src/timeline.js'
 import { Directory } from '../service/directory.js'
 
@@ -101,6 +102,15 @@ test('cached messages are hidden behind a gap, and kept if the stream lacks them
   timeline.dropOffsetsFrom(51)
   assert.deepEqual(texts(timeline.rows(40)), ['4'])
   assert.deepEqual(texts(timeline.rows()), ['1', '3', '2', '4'])
+})
+
+test('logOut discards unsent messages that are only in memory', async () => {
+  const client = new ChatClient({ org: 'acme', user: 'ann', clientId: 'pc' })
+  const room = client.group('lobby')
+  room.send('unsent')
+  assert.equal(room.messages.length, 1)
+  await client.logOut()
+  assert.deepEqual(room.messages, [])
 })
 
 test('the sender is the stamp, and a message without one is dropped', () => {

@@ -83,6 +83,21 @@ test('the tutorial makes a chat room from the packed client', async (context) =>
   await run(`${tsc} --noEmit --strict --allowJs --checkJs --module nodenext --types node bot.mjs && node bot.mjs`, room)
   await ann.getByText('bob: You said <b>Hello</b>').waitFor()
 
+  // A client that shares the connection is not stuck with another's rejected password, and never acts as another user.
+  await bob.evaluate(`import('rookery-chat-client').then(({ ChatClient }) => {
+    window.logIn = (user, password) => {
+      const client = new ChatClient({ org: 'shared', user, password, clientId: 'device' })
+      client.connect(['ws://${nodes[1].ws}/mqtt'])
+      return client
+    }
+    window.first = logIn('bob', 'a typo')
+  })`)
+  await bob.waitForFunction("first.status === 'unauthorized'")
+  await bob.evaluate("window.second = logIn('bob', 'a long passphrase')")
+  await bob.waitForFunction("first.status === 'connected' && second.status === 'connected'")
+  await bob.evaluate("window.room = logIn('ann', 'a long passphrase').group('lobby'); room.send('Hi')")
+  await bob.waitForFunction("second.status === 'replaced' && room.messages[0].status === 'sent'")
+
   process.kill(nodes[0].pid, 'SIGKILL')
   await say('Still there?')
   await ann.getByText('ann: Still there? (read)').waitFor()

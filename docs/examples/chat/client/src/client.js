@@ -190,6 +190,7 @@ export class ChatClient {
   async logOut() {
     await this.#connection.logOut()
     this.close()
+    for (const pending of this.#outbox.entries) this.#outbox.remove(pending)
     this.#store.clear()
   }
 

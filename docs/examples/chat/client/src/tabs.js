@@ -37,10 +37,11 @@ export class SharedConnection {
    * @param {import('./session.js').Credentials} credentials
    * @param {import('./connection.js').Listener} listener
    */
-  constructor(credentials, listener) {
-    this.#credentials = credentials
+  constructor({ user, password, clientId }, listener) {
+    this.#credentials = { user, password, clientId }
     this.#listener = listener
-    this.#name = `rookery-chat/${credentials.clientId}`
+    // The broker stamps the connection's user as the sender, so different users must not share it.
+    this.#name = `rookery-chat/${user}/${clientId}`
   }
 
   /** @param {string[]} nodes */
@@ -48,14 +49,18 @@ export class SharedConnection {
     this.#nodes = nodes
     if (!this.#channel) {
       this.#channel = new BroadcastChannel(this.#name)
-      this.#channel.onmessage = ({ data }) =>
-        this.#connection ? this.#serve(this.#connection, data) : this.#obey(data)
+      this.#channel.onmessage = ({ data }) => {
+        // Any tab may become the leader, so all of them replace a password that the broker has rejected.
+        if (data.type === 'connect' && this.#state.status === 'unauthorized') this.#credentials.password = data.password
+        if (this.#connection) this.#serve(this.#connection, data)
+        else this.#obey(data)
+      }
       this.#heartbeat = setInterval(() => this.#checkLeader(), HEARTBEAT_INTERVAL_MS)
       this.#setState({ status: 'connecting' })
       this.#requestLock({})
     }
     if (this.#connection) this.#connection.connect(nodes)
-    else this.#post({ type: 'connect', nodes })
+    else this.#post({ type: 'connect', nodes, password: this.#credentials.password })
   }
 
   /** @type {import('./connection.js').Call} */
