@@ -102,4 +102,10 @@ test('the tutorial makes a chat room from the packed client', async (context) =>
   await say('Still there?')
   await ann.getByText('ann: Still there? (read)').waitFor()
   assert.equal(await bob.locator('li').count(), 3)
+
+  // An error stays visible when the page renders again.
+  await ann.evaluate("Storage.prototype.setItem = () => { throw new DOMException('', 'QuotaExceededError') }; 0")
+  await say('Not stored')
+  await ann.getByText('ann: Not stored (read)').waitFor()
+  await ann.getByText('the storage is full').waitFor()
 })
