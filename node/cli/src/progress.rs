@@ -17,6 +17,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A status line on stderr. A terminal gets it redrawn in place, and erased on drop.
 pub struct Progress {
+    /// A dumb terminal does not count: it cannot erase a line.
     is_terminal: bool,
     is_drawn: bool,
     shown_at: Instant,
@@ -24,7 +25,12 @@ pub struct Progress {
 
 impl Progress {
     pub fn start() -> Self {
-        Self { is_terminal: std::io::stderr().is_terminal(), is_drawn: false, shown_at: env::now() }
+        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+        Self {
+            is_terminal: std::io::stderr().is_terminal() && !is_dumb,
+            is_drawn: false,
+            shown_at: env::now(),
+        }
     }
 
     /// Shows `status`, unless the previous one is too recent.
