@@ -21,6 +21,8 @@ export class Chat {
   seen = store.seen ?? { organisation: '', people: {}, groups: {}, nodes: [], now: Date.now() }
   /** The kinds of device that each person is online with. @type {Record<string, string[]>} */
   online = {}
+  /** Whether the outbox has had a message that a reload would lose. */
+  #isStorageFull = false
   #isLoggedOut = false
   /** How far the service's clock is ahead. */
   #ahead = 0
@@ -47,6 +49,12 @@ export class Chat {
       backfill: service.backfill
     })
     this.client.on('change', changed)
+    this.client.on('error', (error) => {
+      // A refused message shows its own error.
+      console.error(error)
+      this.#isStorageFull ||= error.code === 'storage'
+      changed()
+    })
     this.client.on('packet', ({ topic, payload, properties }) => this.#receive(topic, payload, properties))
     this.client.on('status', (status) => {
       if (status !== 'connected') this.online = {}
@@ -58,6 +66,12 @@ export class Chat {
 
   get isConnected() {
     return this.client.status === 'connected'
+  }
+
+  /** Whether closing the page could lose an unsent message. */
+  get hasUnsavedMessages() {
+    const isUnsent = (/** @type {{ status: string }} */ { status }) => status === 'sending' || status === 'failed'
+    return this.#isStorageFull && this.client.conversations.some(({ messages }) => messages.some(isUnsent))
   }
 
   /** Why this device is disconnected for good, if it is. */

@@ -53,6 +53,7 @@ export const texts = {
   recall: 'Recall',
   recalled: 'This message was recalled.',
   again: 'Not sent. Try again',
+  unsaved: 'The browser’s storage is full. Keep this page open until your messages are sent.',
   sending: 'Sending',
   sent: 'Sent',
   delivered: 'Delivered',

@@ -57,6 +57,18 @@ test('a message is sent, delivered and read', async () => {
   await entry.getByLabel('1 unread').waitFor({ state: 'detached' })
 })
 
+test('the page warns while an unsent message is not in its storage', async () => {
+  const cleo = await open(browser, chat.url, 'cleo')
+  await choose(cleo, 'Bob Chen')
+  await cleo.evaluate(`{
+    Storage.prototype.setItem = () => { throw new DOMException('', 'QuotaExceededError') }
+    WebSocket.prototype.send = () => {}
+  }`)
+  await say(cleo, 'Only in memory')
+  await cleo.getByRole('alert').getByText('storage is full').waitFor()
+  await cleo.context().close()
+})
+
 test('others see who is typing', async () => {
   await bob.getByLabel('Write a message').pressSequentially('Ye')
   await ann.getByText('Bob Chen is typing …').waitFor()

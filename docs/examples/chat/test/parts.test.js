@@ -104,6 +104,17 @@ test('cached messages are hidden behind a gap, and kept if the stream lacks them
   assert.deepEqual(texts(timeline.rows()), ['1', '3', '2', '4'])
 })
 
+test('invalid options and signals are refused with an error that names them', () => {
+  const options = { org: 'acme', user: 'ann', clientId: 'ann:1' }
+  // @ts-expect-error
+  assert.throws(() => new ChatClient(), { code: 'invalid', message: /org/ })
+  // @ts-expect-error
+  assert.throws(() => new ChatClient({ ...options, password: 123 }), { code: 'invalid', message: /password/ })
+  for (const topic of ['', 'a/+', '#']) {
+    assert.throws(() => new ChatClient(options).signal(topic, new Uint8Array()), { code: 'invalid' })
+  }
+})
+
 test('logOut discards unsent messages that are only in memory', async () => {
   const client = new ChatClient({ org: 'acme', user: 'ann', clientId: 'pc' })
   const room = client.group('lobby')

@@ -71,12 +71,13 @@ export class ChatClient {
    * @param {Options} options
    */
   constructor(options) {
-    const { org, user, clientId, storage = globalThis.document && localStorage } = options
+    const { org, user, password = '', clientId, storage = globalThis.document && localStorage } = options ?? {}
     checkLevel('org', org)
     checkLevel('user', user)
     if (typeof clientId !== 'string' || !clientId) {
       throw new ChatError('invalid', 'clientId is missing: pass a string that is unique to this device')
     }
+    if (typeof password !== 'string') throw new ChatError('invalid', 'password is not a string: pass one, or omit it')
     this.#options = options
     this.#connection = new (canShare() ? SharedConnection : Connection)(options, {
       changed: ({ status }) => this.#setStatus(status),
@@ -176,6 +177,10 @@ export class ChatClient {
    * @param {Uint8Array} payload
    */
   signal(topic, payload) {
+    // The broker would close the connection.
+    if (typeof topic !== 'string' || !/^[^+#\p{Cc}]+$/u.test(topic)) {
+      throw new ChatError('invalid', 'cannot signal: pass a non-empty topic without + or #')
+    }
     if (this.#status === 'connected') this.#inBackground(this.#connection.call('signal', topic, payload))
   }
 

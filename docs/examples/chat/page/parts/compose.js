@@ -66,6 +66,7 @@ export function Compose({ chat, to }) {
   return html`
     <form class="compose" onSubmit=${send}>
       ${error && html`<p class="error" role="alert">${error}</p>`}
+      ${chat.hasUnsavedMessages && html`<p class="error" role="alert">${texts.unsaved}</p>`}
       ${
         files.length > 0 &&
         html`<ul class="attachments">${files.map(
