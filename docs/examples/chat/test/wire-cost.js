@@ -22,15 +22,16 @@ const SETTLED_MS = 3_000
 const idleMinutes = Number(process.argv[2] ?? 10)
 const hello = encodeMessage({ at: Math.floor(Date.now() / 1000), from: '1', items: [{ kind: TEXT, co: 'hello' }] })
 
+// A ping takes four packets and 224 bytes. At one every 22 s, ten minutes have up to 28, and one minute up to 3.
 const measured = [
-  { what: `${idleMinutes} idle minutes`, name: 'ann', minutes: idleMinutes, packets: 84, bytes: 5_796 },
+  { what: `${idleMinutes} idle minutes`, name: 'ann', minutes: idleMinutes, packets: 112, bytes: 6_272 },
   {
     what: '12 × "hello" in a minute',
     name: 'bob',
     minutes: 1,
     payload: Buffer.from('hello'),
-    packets: 28,
-    bytes: 2_052
+    packets: 36,
+    bytes: 2_272
   },
   { what: "the same in this chat's layout", name: 'cleo', minutes: 1, payload: Buffer.from(hello) }
 ]
