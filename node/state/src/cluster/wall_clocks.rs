@@ -42,9 +42,9 @@ struct Restart {
 /// Which estimates decide, by feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Those of the first quorum, and none without one.
+    /// The estimates of the first quorum count, and none without one.
     FirstQuorum,
-    /// Those of a quorum that agrees; otherwise, of all nodes that have returned when the wait ends.
+    /// The estimates of a quorum that agrees count; otherwise, those of all nodes that have returned when the wait ends.
     Agreement,
 }
 
