@@ -16,10 +16,13 @@ use crate::heap;
 /// The maximum mean length of a bucket. One that is about to be split has twice as many entries.
 pub const BUCKET_TARGET: usize = 24;
 
-/// The bits of a hash that are stored with an entry.
+/// The 32 bits that are stored with an entry, mixed from the whole hash. With about one seed in 200, a slice of
+/// foldhash's output would put sequential integers into a fraction of the buckets.
 #[inline]
 fn short(hash: u64) -> u32 {
-    (hash >> 24) as u32
+    const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+    let product = u128::from(hash) * u128::from(GOLDEN_RATIO);
+    (product >> 64) as u32 ^ (product >> 32) as u32
 }
 
 /// The bucket of a hash among `buckets`, which is not 0. It takes as many bits as number the buckets, and one less where
@@ -452,6 +455,19 @@ mod tests {
             assert_eq!(map.remove(&key), Some(key));
         }
         assert!(map.is_empty() && map.table.slots().is_empty());
+    }
+
+    #[test]
+    fn hashes_that_differ_in_any_range_of_bits_spread_over_the_buckets() {
+        const BITS: u32 = 12;
+        for shift in 0..=u64::BITS - BITS {
+            let mut table = Table::default();
+            for key in 0..1u64 << BITS {
+                table.insert(key << shift, key);
+            }
+            let largest = table.slots().iter().map(|bucket| bucket.entries.len()).max();
+            assert!(largest < Some(6 * BUCKET_TARGET), "{largest:?} with a shift of {shift}");
+        }
     }
 
     proptest! {
