@@ -15,7 +15,7 @@ KUBE = CHECKOUT / "cluster-tests/helm/kube"
 UNSUPPORTED_HOST = 1
 COMMAND = re.compile(r"^(kubectl|helm) ", re.MULTILINE)
 # The names under which pages expect the image.
-IMAGES = ["rookery:0.3.0", "registry.example.org/rookery:0.3.0"]
+IMAGES = ["rookery:0.4.0", "registry.example.org/rookery:0.4.0"]
 # The network of the API server.
 NETWORK = "10.200.0.0/24"
 
