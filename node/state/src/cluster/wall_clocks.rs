@@ -145,9 +145,11 @@ impl WallClocks {
             Rule::Agreement => estimates.len() == clocks || restart.is_agreed(&self.samples),
         };
         let median_ms = estimates.get(estimates.len().saturating_sub(1) / 2).copied();
-        let behind_ms = median_ms.filter(|_| all_are_new && is_enough);
-        let ahead_ms =
-            if is_overdue { behind_ms.unwrap_or(0) } else { behind_ms.filter(|_| all_have_told)? };
+        let ahead_ms = match median_ms {
+            Some(behind_ms) if all_are_new && is_enough && (all_have_told || is_overdue) => behind_ms,
+            _ if is_overdue => 0,
+            _ => return None,
+        };
         self.settle(ahead_ms);
         Some(ahead_ms)
     }
