@@ -260,12 +260,16 @@ fn presence_is_the_truth_after_each_kind_of_fault() {
     those_who_watch_know_the_truth(&FAULTS, seed());
 }
 
-#[test]
-#[ignore = "release: takes ten minutes"]
-fn presence_is_the_truth_after_100_faults() {
-    let mut rng = Rng::new(seed(), 1);
-    let faults: Vec<Fault> = (0..100).map(|_| *rng.pick(&FAULTS)).collect();
-    those_who_watch_know_the_truth(&faults, seed());
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "release: takes minutes"]
+    fn presence_is_the_truth_after_100_faults() {
+        let mut rng = Rng::new(seed(), 1);
+        let faults: Vec<Fault> = (0..100).map(|_| *rng.pick(&FAULTS)).collect();
+        those_who_watch_know_the_truth(&faults, seed());
+    }
 }
 
 const ONE_PER_KIND: &str = r#"

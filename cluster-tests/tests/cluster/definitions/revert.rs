@@ -241,8 +241,10 @@ fn whatever_a_revert_does_not_undo_was_in_the_plan() {
     check(0..3);
 }
 
-#[test]
-#[ignore = "release: starts a node for each of 40 seeds"]
-fn whatever_a_revert_does_not_undo_was_in_the_plan_for_more_seeds() {
-    check(3..43);
+mod slow {
+    #[test]
+    #[ignore = "release: starts a node for each of 40 seeds"]
+    fn whatever_a_revert_does_not_undo_was_in_the_plan_for_more_seeds() {
+        super::check(3..43);
+    }
 }
