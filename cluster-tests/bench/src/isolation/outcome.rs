@@ -21,6 +21,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The bound in the two known gaps of docs/reference/limits.md: a slow follower, and thousands of owners.
 const GAP_WAIT_MAX: Duration = Duration::from_secs(5);
 const GAP_COMPETITORS_MIN: usize = 2_000;
+/// What docs/reference/limits.md allows while a view of a full state keeps the old versions of what changes.
+const OVERDRAWN_MEMORY_BYTES: u64 = MEMORY_LIMIT_BYTES / 100 * 110;
 /// A smaller growth is mostly the allocator's free pages, so the account is not compared with it.
 const GROWTH_MIN_BYTES: u64 = MEMORY_LIMIT_BYTES / 4;
 
@@ -29,7 +31,7 @@ const GROWTH_MIN_BYTES: u64 = MEMORY_LIMIT_BYTES / 4;
 pub enum Oracle {
     /// No node dies.
     Alive,
-    /// Anonymous memory stays below the node's limit.
+    /// Anonymous memory stays below the node's limit, or 110 % of it while all devices of a full state reconnect.
     Memory,
     /// There is no election, and no node loses its lease.
     Stable,
@@ -86,6 +88,12 @@ fn mib(bytes: u64) -> String {
     format!("{} MiB", bytes >> 20)
 }
 
+fn memory_max(workload: &Workload) -> u64 {
+    let is_rewriting_full_state =
+        workload.has("state", "full") && matches!(workload.operation(), Some("backup" | "archive"));
+    if is_rewriting_full_state { OVERDRAWN_MEMORY_BYTES } else { MEMORY_LIMIT_BYTES }
+}
+
 fn wait_max(workload: &Workload) -> Duration {
     let is_known_gap = workload.has("spare_disk", "slow") || workload.competitors() >= GAP_COMPETITORS_MIN;
     if is_known_gap { GAP_WAIT_MAX } else { WAIT_MAX }
@@ -121,7 +129,7 @@ impl Outcome {
     pub fn violates(&self, oracle: Oracle) -> bool {
         match oracle {
             Oracle::Alive => self.nodes.iter().any(|node| node.exit.is_some()),
-            Oracle::Memory => self.peak_bytes() > MEMORY_LIMIT_BYTES,
+            Oracle::Memory => self.peak_bytes() > memory_max(&self.workload),
             Oracle::Stable => self.elections > 0 || self.nodes.iter().any(|node| node.samples.has_lost_lease),
             Oracle::Served => self.bystander.refusals().any(|it| !is_over_budget(&self.workload, it)),
             Oracle::Complete => self.bystander.lost != [0; 3],
@@ -138,7 +146,7 @@ impl Outcome {
 
     /// How close the trial came to the bounds. The search follows it upwards.
     pub fn strain(&self) -> f64 {
-        self.peak_bytes() as f64 / MEMORY_LIMIT_BYTES as f64
+        self.peak_bytes() as f64 / memory_max(&self.workload) as f64
             + self.bystander.longest_wait().div_duration_f64(wait_max(&self.workload))
     }
 
