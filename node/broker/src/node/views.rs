@@ -111,7 +111,7 @@ impl LocalNode {
         View { frozen: Some((freeze(state), self.views.open.subscribe())), runtime: self.runtime.clone() }
     }
 
-    /// Reports the anonymous resident memory to the account, without the free blocks that views have left behind.
+    /// Reports the anonymous resident memory to the account, without the [slack] of views.
     pub fn report_resident(&self, resident: u64) {
         let usage = self.memory.usage();
         let sample = Sample { resident, unaccounted: resident.saturating_sub(usage.accounted()) };

@@ -324,6 +324,22 @@ async fn apply_yields_to_a_snapshot_only_while_that_grows_beyond_the_limit() {
 }
 
 #[tokio::test]
+async fn a_node_admits_clients_while_a_snapshot_takes_it_over_its_limit() {
+    use cluster::raft::Replica as _;
+
+    let mut bench = small_node().await;
+    let node = bench.broker(A).node.clone();
+    node.report_resident(LIMIT_BYTES / 100 * 85);
+    let _snapshot = crate::Applier(bench.broker(A).clone()).snapshot();
+    for (percent, expected) in [(102, "CONNACK 00"), (107, "CONNACK 00"), (109, "CONNACK 97")] {
+        node.report_resident(LIMIT_BYTES / 100 * percent);
+        let connack = connack(&mut bench, &connect(&format!("device-{percent}"), 0)).await;
+        assert_eq!(connack, expected, "at {percent} %");
+        assert!(!node.are_views_bloated());
+    }
+}
+
+#[tokio::test]
 async fn a_node_admits_clients_again_after_a_snapshot_has_taken_it_over_its_limit() {
     use cluster::raft::Replica as _;
 

@@ -1,8 +1,9 @@
-//! Estimates the free blocks that views leave behind in the allocator's pages.
+//! Estimates the memory that views take only for a while, and the free blocks that they leave in the allocator's pages.
 //!
 //! The old versions that a view held are scattered among live blocks, so freeing them returns few pages to the system.
 //! The allocator reuses these blocks, but cannot report them. If they counted as used, a node that a backup has taken
-//! over its limit would refuse clients until its next restart.
+//! over its limit would refuse clients until its next restart. While a view is open, its old versions do not count
+//! either: the node gives up a backup before it runs out of memory, so that must not cost a client its connection.
 
 /// Views are blamed only if they have raised the resident memory by this much, in percent of the limit.
 const GROWTH_PERCENT_MIN: u64 = 3;
@@ -11,6 +12,9 @@ const RECOVERED_PERCENT: u64 = 95;
 /// A block is reused only for its own size class, so the estimate fades to nothing at this percentage of the limit. The
 /// node then refuses new clients at about 115 %, and all clients at 118 %. By default, its container has 125 %.
 const FADED_PERCENT: u64 = 122;
+/// The discount for open views fades to nothing at this percentage of the limit, where they count as bloated. The node
+/// refuses new clients from 108 %.
+const BLOATED_PERCENT: u64 = 110;
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +36,7 @@ pub(super) struct Slack {
 }
 
 impl Slack {
-    /// Returns how many of the sample's unaccounted bytes are free for reuse.
+    /// Returns how many of the sample's unaccounted bytes are free for reuse, or will be once the views are freed.
     pub(super) fn update(&mut self, sample: Sample, open_views: usize, limit: u64) -> u64 {
         let percent = |percent: u64| (limit / 100).saturating_mul(percent);
         if open_views > 0 {
@@ -53,7 +57,13 @@ impl Slack {
         }
         let unused = sample.unaccounted.saturating_sub(self.unaccounted_floor);
         let faded = percent(FADED_PERCENT).saturating_sub(sample.resident).saturating_mul(2);
-        self.growth.min(unused).min(faded)
+        let left_behind = self.growth.min(unused).min(faded);
+        // Without an open view, the baseline is this sample.
+        let copies = sample.unaccounted.saturating_sub(self.baseline.unwrap_or(sample).unaccounted);
+        // No further, or the state and the buffers would grow into memory that is still in use.
+        let excess = sample.resident.saturating_sub(left_behind + percent(RECOVERED_PERCENT));
+        let faded = percent(BLOATED_PERCENT).saturating_sub(sample.resident).saturating_mul(4);
+        left_behind + copies.min(excess).min(faded)
     }
 }
 
@@ -76,11 +86,19 @@ mod tests {
     #[test]
     fn only_what_a_freed_view_has_added_beyond_the_limit_is_slack() {
         assert_eq!(estimate(&[(85, 10, 0), (110, 35, 1), (105, 30, 0)]), 20);
-        assert_eq!(estimate(&[(85, 10, 0), (110, 35, 1)]), 0, "the view is still open");
         assert_eq!(estimate(&[(85, 10, 0), (105, 30, 0)]), 0, "there was no view");
         assert_eq!(estimate(&[(85, 10, 0), (99, 24, 1), (99, 24, 0)]), 0, "the node stayed within its limit");
         assert_eq!(estimate(&[(85, 10, 0), (105, 10, 1), (105, 10, 0)]), 0, "the growth is in use");
         assert_eq!(estimate(&[(104, 29, 0), (105, 30, 1), (105, 30, 0)]), 0, "the node was full before");
+    }
+
+    #[test]
+    fn an_open_view_is_discounted_until_it_is_bloated() {
+        for (resident, slack) in [(90, 0), (95, 0), (102, 7), (107, 12), (108, 8), (110, 0), (120, 0)] {
+            assert_eq!(estimate(&[(85, 10, 0), (resident, resident - 75, 1)]), slack, "at {resident} %");
+        }
+        assert_eq!(estimate(&[(85, 10, 0), (102, 10, 1)]), 0, "the growth is accounted");
+        assert_eq!(estimate(&[(102, 27, 0), (104, 29, 1)]), 2, "the node was full before");
     }
 
     #[test]
