@@ -216,7 +216,7 @@ full_workloads() {
     require_containers full-workloads || return 0
     scripts/bench isolation --seed "${1:-$(seq -s , 30)}" --shrink 0 "${@:2}" || status=1
     if [ $# = 0 ]; then scripts/bench isolation --capacity || status=1; fi
-    return $status
+    return "$status"
 }
 
 # Churns a release build for an hour, and checks for loss and leaks: [SECONDS [OPTION…]]
