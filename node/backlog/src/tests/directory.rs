@@ -1,11 +1,13 @@
-//! A real directory: damage to the files of the index, and power loss.
+//! A real directory: damage to the files of the index, its compaction, and power loss.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
 use tempfile::{TempDir, tempdir};
 
 use super::*;
+use crate::disk::{Disk as _, Order};
 
 /// The files below `dir`, relative to it.
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -128,6 +130,42 @@ fn an_index_that_a_process_died_of_is_not_opened_again() {
     drop(Directory::open(dir.path()).expect("a directory"));
     assert!(!dir.path().join("index").exists());
     assert_works(dir.path(), 0..60);
+}
+
+/// Each round is `(updates, stride, compaction steps)`. An update changes every `stride`th key, and removes some of them.
+fn assert_large_index_compacts(rounds: &[(usize, usize, usize)]) {
+    // 12 MB, so the index is compacted level by level.
+    let keys = || (0..12_000_u32).map(|key| key.to_be_bytes().to_vec());
+    let dir = tempdir().expect("a directory");
+    let disk = Directory::open(dir.path()).expect("a directory");
+    let mut expected: BTreeMap<_, _> = keys().map(|key| (key, Some(vec![0; 1_000]))).collect();
+    disk.update(expected.clone().into_iter().collect()).expect("an update");
+    let mut version = 0;
+    for &(updates, stride, steps) in rounds {
+        for _ in 0..updates {
+            version += 1;
+            let change = |(nth, key)| (key, (nth % 4 != 1).then(|| vec![version; 1_000]));
+            let changes: Vec<_> =
+                keys().skip(version.into()).step_by(stride).enumerate().map(change).collect();
+            expected.extend(changes.clone());
+            disk.update(changes).expect("an update");
+        }
+        for _ in 0..steps {
+            disk.compact_index().expect("a compaction");
+        }
+    }
+    let found = disk.scan(&[0], &[0xff], Order::Ascending, usize::MAX).expect("a scan");
+    assert!(found.into_iter().eq(expected.into_iter().filter_map(|(key, value)| Some((key, value?)))));
+}
+
+#[test]
+fn compacting_a_large_index_between_updates_keeps_its_content() {
+    // The small updates start a level above the first one's, which then drains. The last update overfills the new level,
+    // so its tables move into an empty one.
+    assert_large_index_compacts(&[(1, 6, 1), (2, 50, 10), (1, 6, 10)]);
+    // fjall's worker compacts too, and no level drains before the next update.
+    let mixed = (0..16).map(|round| (1 + round % 5, [6, 50, 9][round % 3], round % 4));
+    assert_large_index_compacts(&mixed.collect::<Vec<_>>());
 }
 
 #[test]
