@@ -14,6 +14,7 @@ declare -A FILE_GROUPS=(
     [openapi]='^cluster-tests/openapi/'
     [chart]='^helm/|^cluster-tests/helm/'
     [packaging]='^packaging/'
+    [release-script]='^scripts/release$'
     # All but dist/, which the binary embeds.
     [dashboard]='^node/ui/(src/|tests/|public/|[^/]*$)'
     [cluster-tests]='^cluster-tests/tests/(cluster|conformance)/|^node/tests/cluster/'
