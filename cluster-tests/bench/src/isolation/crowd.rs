@@ -8,6 +8,7 @@ use cluster_tests::load::frames::lengths;
 use cluster_tests::load::{Link, low_priority, own_thread};
 use cluster_tests::mqtt::{self, AckKind, Transport, Version};
 use mio::{Events, Interest, Poll, Token};
+use socket2::SockRef;
 
 use super::packets::{Packets, user_of};
 use super::site::{Site, SocketKind, open_socket};
@@ -23,6 +24,9 @@ const INTERVAL: Duration = Duration::from_millis(300);
 const SLOW_READ_BYTES: usize = 1_200;
 /// The most that a client reads or queues in one turn.
 const TURN_BYTES: usize = 64 << 10;
+/// The unsent data that all sockets of a crowd may leave with the kernel. A real device keeps it on its own host; here it
+/// would count against the nodes' `net.ipv4.tcp_mem`, at up to 4 MiB per socket.
+const UNSENT_BYTES: usize = 64 << 20;
 
 /// When a crowd starts, leaves if it does, and stops.
 #[derive(Clone, Copy)]
@@ -152,7 +156,9 @@ impl Driver<'_> {
     fn connect(&mut self, number: usize, now: Instant) -> io::Result<Connection> {
         let kind =
             if self.crowd.choice("socket") == "narrow" { SocketKind::Narrow } else { SocketKind::Default };
-        let mut link = Link::open(self.target, open_socket(self.target, kind)?)?;
+        let socket = open_socket(self.target, kind)?;
+        SockRef::from(&socket).set_tcp_notsent_lowat((UNSENT_BYTES / self.packets.clients) as u32)?;
+        let mut link = Link::open(self.target, socket)?;
         self.poll.registry().register(
             link.polled()?,
             Token(number),
