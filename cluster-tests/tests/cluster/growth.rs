@@ -53,9 +53,10 @@ fn a_restart_restores_every_session() {
 #[test]
 #[ignore = "release: takes much memory or disk"]
 fn expired_sessions_leave_no_memory_behind() {
-    let churned = churn(Arenas::One, 8, 3_000);
+    // Resident memory drifts by about 3 MB without a leak. With this many sessions, the limit below amounts to 5 MB.
+    let churned = churn(Arenas::One, 20, 9_000);
     churned.samples.iter().for_each(|sample| println!("{sample:?}"));
-    let growth = churned.bytes_per_session(2);
+    let growth = churned.bytes_per_session(5);
     // A leaked session would keep at least its name: eighty bytes or more.
     assert!(growth < 40.0, "{growth:.1} B of memory remain per expired session");
 }
