@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_tests::cluster::{Cluster, Setup};
 use cluster_tests::faults::{HostFeature, LinkState, Namespaces};
 use cluster_tests::fresh;
-use cluster_tests::mqtt::{Client, Error, Options, Props, Publish, Version, Will};
+use cluster_tests::mqtt::{Client, Error, Options, Props, Publish, Version, Will, subscribe};
 use cluster_tests::traffic::{Collector, Traffic};
 use cluster_tests::wait::{eventually, pass};
 
@@ -106,13 +106,17 @@ impl ClientState {
         let (clean, queue) = (self.topic("clean"), self.topic("queue"));
         self.talker.publish(&clean, "during", 0).expect("sent");
         assert_eq!(self.listener.recv(SOON).expect("QoS 0 passes").text(), "during");
+        // Sent first, to be held and refused with the first publish. The node abandons its requests in flight right
+        // after those refusals, and disconnects a client whose SUBSCRIBE it is processing at that moment.
+        let (id, more) = (self.listener.take_id(), self.topic("more"));
+        self.listener.send(&subscribe(Version::V5, id, &[(&more, 1)], &Props::default())).expect("sent");
         for topic in [&clean, &queue] {
             let message = qos1(&mut self.talker, topic, "unacknowledged");
             self.talker.send_publish(&message).expect("sent");
             let ack = self.talker.next_puback(SOON).expect("an answer");
             assert!(ack.code >= 0x80, "a minority acknowledged: {ack:?}");
         }
-        let codes = self.listener.subscribe(&[(&self.topic("more"), 1)]).expect("SUBACK");
+        let codes = self.listener.await_suback(id).expect("SUBACK");
         assert!(codes[0] >= 0x80, "a minority granted a subscription: {codes:?}");
         for version in [Version::V5, Version::V311] {
             let refused = Client::connect(cluster.mqtt(victim), &Options::new(version, &fresh("late")));
