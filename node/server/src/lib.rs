@@ -40,7 +40,7 @@ mod steady_clock;
 mod survey;
 mod sys;
 mod system_memory;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod ticket_exchange;
 pub mod traces;

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use util::env;
 
 use super::listeners::configured;
-use super::node::{self, Ended, Node};
+use super::node::{self, Bootstrap, Ended, Node};
 use super::{Allocator, Configuration, Frontend, StartError, reload, service_manager};
 
 /// How long notifying the remaining clients of a stop may take.
@@ -204,11 +204,14 @@ impl Shared {
             let hangups = signal(SignalKind::hangup()).map_err(StartError::Runtime)?;
             env::spawn(reload::run(node.clone(), hangups));
         }
+        // Locked before the API can reach the node. Otherwise `resume` could find the membership that an early request
+        // has just created, and start a second member on the same data.
+        let bootstrap = Bootstrap::lock(node).await?;
         frontend.attach(node.clone());
         if let Some(before) = before {
             before.replace_by(node.clone());
         }
-        node::resume(node).await?;
+        node::resume(bootstrap).await?;
         service_manager::started();
         let rejoins = node.config().cluster.rejoins();
         let hand_over = async |next: Option<Next>| {
@@ -316,3 +319,6 @@ async fn open_identity(dir: &DataDir, config: &Config) -> Result<Arc<Identity>, 
         )))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -25,7 +25,7 @@ pub async fn node_at_level(dir: &Path, feature_level: u32) -> Arc<Node> {
     node_of(process, Arc::new(NoInquiries))
 }
 
-async fn open(dir: &Path) -> Process {
+pub(crate) async fn open(dir: &Path) -> Process {
     let file = dir.join("rookery.toml");
     fs::OpenOptions::new().create(true).append(true).open(&file).expect("a file");
     let binds = ["listeners.tcp", "listeners.ws", "api", "cluster"];

@@ -24,12 +24,15 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The data on disk cannot be used, or the configured token is invalid.
-pub(crate) async fn resume(node: &Arc<Node>) -> Result<(), StartError> {
+pub(crate) async fn resume(bootstrap: Bootstrap<'_>) -> Result<(), StartError> {
+    let node = bootstrap.node;
+    // A member keeps the lock until it has started. Any other node releases it here, and locks for each attempt.
+    let membership = node.identity.cluster_id().zip(Some(bootstrap));
     if let Some(standby) = node.standby() {
         env::spawn(standby.clone().follow(node.clone()));
         env::spawn(FailoverMonitor::run(standby.clone(), node.clone()));
     }
-    if let Some(cluster) = node.identity.cluster_id() {
+    if let Some((cluster, _bootstrap)) = membership {
         let keyring = saved_keyring(node, ClusterId(cluster))?;
         let known = node.identity.peers().into_iter().map(|(id, peer)| (id, peer.peer_addr)).collect();
         let member = node.start_member(keyring, known).await?;
@@ -185,7 +188,9 @@ impl<'a> Bootstrap<'a> {
         match self.node.identity.cluster_id() {
             None => {}
             Some(cluster) if cluster == token.cluster.0 => return self.join_again(token).await,
-            Some(_) if self.node.identity.is_alone() => return Replacement::of(self.node)?.join(token).await,
+            Some(_) if self.node.identity.is_alone() => {
+                return Replacement::of(self.node)?.join(token).await;
+            }
             Some(cluster) => {
                 return Err(StartError::Change(format!(
                     "this node is in cluster {}, but the token is for {}; empty its data directory to move it",
