@@ -3,6 +3,7 @@
 //! Whenever the process ends, the disk has either the old cluster or the new one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::peer::{self, JoinToken};
 use cluster::raft::{Snapshots, Stopped};
@@ -17,6 +18,9 @@ use crate::error::StartError;
 use crate::member::Member;
 use crate::restore::RestoreSource;
 use crate::{founding, restore};
+
+/// How long a request to leave the cluster waits for a node that is starting.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lists what would be lost with a cluster that has this state and so many `others` as members; `None`: nothing. Clean
 /// sessions do not count, since any restart ends them. A flow's backlog on disk exists only as long as the flow does.
@@ -42,9 +46,17 @@ pub(super) struct Replacement<'a> {
 
 impl<'a> Replacement<'a> {
     /// Fails if the node's own cluster holds anything.
-    pub(super) fn of(node: &'a Node) -> Result<Self, StartError> {
+    pub(super) async fn of(node: &'a Node) -> Result<Self, StartError> {
         let starting = || StartError::Change("this node is still starting".to_owned());
         let member = node.member().ok_or_else(starting)?;
+        // Refuse early: with other members, the epoch may need a quorum that is gone.
+        check_is_empty(&member)?;
+        // After a crash, the last acknowledged entries may not be applied yet. They precede the start of the epoch. A
+        // retired cluster starts no epoch, and has acknowledged nothing since it retired.
+        if !member.is_retired() {
+            let begun = tokio::time::timeout(EPOCH_TIMEOUT, member.broker.node.epoch_begun());
+            begun.await.map_err(|_| starting())?;
+        }
         check_is_empty(&member).map(|()| Self { node, member })
     }
 

@@ -140,7 +140,7 @@ impl<'a> Bootstrap<'a> {
         } else if !self.node.is_alone() {
             return Ok(false);
         } else if let Some(backup) = backup {
-            Replacement::of(self.node)?.restore(backup).await?;
+            Replacement::of(self.node).await?.restore(backup).await?;
         } else {
             self.keep_own_cluster().await?;
         }
@@ -189,7 +189,7 @@ impl<'a> Bootstrap<'a> {
             None => {}
             Some(cluster) if cluster == token.cluster.0 => return self.join_again(token).await,
             Some(_) if self.node.identity.is_alone() => {
-                return Replacement::of(self.node)?.join(token).await;
+                return Replacement::of(self.node).await?.join(token).await;
             }
             Some(cluster) => {
                 return Err(StartError::Change(format!(

@@ -1,10 +1,13 @@
 //! Requests that reach a node through its API before it has resumed its membership.
 
 use std::path::Path;
+use std::process::Command;
 
+use auth::User;
 use cluster::peer::JoinToken;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use state::Change;
 use tempfile::tempdir;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -132,4 +135,26 @@ async fn an_early_join_moves_a_new_or_an_empty_standalone_node() {
         running.stop().await;
         other.stop(DISCONNECT_TIMEOUT).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_early_join_keeps_the_last_change_before_a_crash() {
+    let [dir, crashed, other_dir] = [(); 3].map(|()| tempdir().expect("a directory"));
+    let mut first = Running::start(standalone(dir.path()).await, None);
+    let member = first.serving().await.member().expect("a member");
+    let user = User { password: None, scram: Some("scram".into()) };
+    member.broker.node.change_settings(Change::SetUser { name: "u".into(), user }).await.expect("committed");
+    member.crash().await;
+    // The first process keeps its directory locked.
+    let copied = Command::new("cp").arg("-R").arg(dir.path().join("data")).arg(crashed.path()).status();
+    assert!(copied.expect("cp runs").success());
+
+    let (other, token) = other_cluster(other_dir.path()).await;
+    let process = testing::open(crashed.path()).await;
+    let (mut running, joined) = Running::with_request(process, Request::Join(token)).await;
+    let refusal = joined.expect_err("the node holds a user").to_string();
+    assert!(refusal.contains("with 1 user, which would be lost"), "{refusal}");
+    assert_eq!(other.member().expect("a member").raft.members().len(), 1, "{refusal}");
+    assert_ne!(running.serving().await.cluster_id(), other.cluster_id());
+    running.stop().await;
 }
