@@ -276,7 +276,9 @@ impl MessageStore {
     fn compact(&self, pass: &mut Pass, sweep: &mut Sweep) -> io::Result<()> {
         let mut liveness = self.liveness.lock();
         let (mut records, mut emptied, mut bytes, mut read) = (Vec::new(), Vec::new(), 0, 0);
-        while bytes < self.file_bytes
+        // A step needs room for its output before it frees any. Output below an eighth would be merged again.
+        let output_bytes = if (self.has_headroom)() { self.file_bytes } else { self.file_bytes.div_ceil(8) };
+        while bytes < output_bytes
             && read < STEP_FILES * self.file_bytes
             && let Some(victim) = pass.victims.pop_front()
         {

@@ -21,6 +21,8 @@ struct Plan {
     /// and every read of this file.
     unreadable: Option<FileId>,
     errno: i32,
+    /// Writes fail beyond this total size of the files.
+    capacity_bytes: Option<u64>,
     after_remove: Option<Arc<dyn Fn(FileId) + Send + Sync>>,
 }
 
@@ -57,6 +59,10 @@ impl Disk for Flaky {
     }
 
     fn write(&self, file: FileId, bytes: &[u8]) -> io::Result<()> {
+        let used_bytes: u64 = self.0.list()?.iter().map(|(_, len)| len).sum();
+        if self.1.lock().capacity_bytes.is_some_and(|capacity| used_bytes + bytes.len() as u64 > capacity) {
+            return Err(io::Error::from_raw_os_error(ENOSPC));
+        }
         self.call()?.write(file, bytes)
     }
 
@@ -267,6 +273,22 @@ fn the_last_free_space_is_left_to_compaction() {
     has_headroom.store(true, Ordering::Relaxed);
     store.recover();
     assert_eq!(store.fault(), None);
+}
+
+#[test]
+fn a_compaction_frees_space_with_less_room_than_a_file_takes() {
+    let thirds = Needed::new(vec![FeedRange { feed: 2, positions: 0..300 }], ALL_SEEN);
+    for compaction in [Compaction::Cheap, Compaction::Thorough, Compaction::Exhaustive] {
+        for free_bytes in [FILE_BYTES / 2, FILE_BYTES * 3 / 4] {
+            let disk = with_records(0..900);
+            let store = disk.open().expect("a store").with_headroom(|| false);
+            let before = store.bytes();
+            disk.1.lock().capacity_bytes = Some(before + free_bytes);
+            store.collect_all(&thirds, compaction, false).expect("every step fits");
+            assert!(store.bytes() < before * 2 / 5, "{compaction:?}: {} of {before}", store.bytes());
+            assert_complete(&store, &thirds);
+        }
+    }
 }
 
 #[test]
