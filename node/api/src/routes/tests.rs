@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::table::{ANYBODY, VIEWER};
 use super::*;
 use crate::events::{Event, EventKind, sentence};
 use crate::testing::{Here, LOCAL, SOCKET, call};
