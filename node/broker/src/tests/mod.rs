@@ -6,6 +6,7 @@ mod bench;
 mod bounded_work;
 mod broadcasts;
 mod busy_members;
+mod client;
 mod consuming;
 mod credentials;
 mod cut_off;
@@ -52,7 +53,8 @@ use state::{Claim, Claimant, Command, Epoch, LogIndex, NodeId, Publish, Start, S
 
 use super::Broker;
 use super::leader::SWEEP_MAX;
-use bench::{Bench, Client, eventually};
+use bench::{Bench, eventually};
+use client::Client;
 
 const A: NodeId = 1;
 const B: NodeId = 2;
