@@ -35,26 +35,12 @@ pub struct Churn {
     pub took: Duration,
 }
 
-/// How glibc allocates the node's memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arenas {
-    /// Several arenas, as nodes run. Each keeps freed memory for a while.
-    Many,
-    /// A single arena: growth is then not caused by the allocator.
-    One,
-}
-
 /// Makes `batches` times `batch` sessions on a new node, and waits after each batch until they have expired.
 ///
 /// # Panics
 /// When they do not expire.
-pub fn churn(arenas: Arenas, batches: usize, batch: usize) -> Churn {
-    let mut cluster = Cluster::start_with(1, SHORT_LOG);
-    if arenas == Arenas::One {
-        cluster.node(1).stop();
-        cluster.node(1).set_variable("MALLOC_ARENA_MAX", "1");
-        cluster.restart(1);
-    }
+pub fn churn(batches: usize, batch: usize) -> Churn {
+    let cluster = Cluster::start_with(1, SHORT_LOG);
     let process = Process(cluster.pid(1));
     let all = Sessions {
         brokers: cluster.mqtt_all(),

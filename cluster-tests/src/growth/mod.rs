@@ -6,6 +6,6 @@ mod churn;
 mod restart;
 mod trend;
 
-pub use churn::{Arenas, Churn, Sample, churn};
+pub use churn::{Churn, Sample, churn};
 pub use restart::{Grown, size_of};
 pub use trend::slope;

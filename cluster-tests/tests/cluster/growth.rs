@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::fresh;
-use cluster_tests::growth::{Arenas, Grown, churn};
+use cluster_tests::growth::{Grown, churn};
 use cluster_tests::load::Sessions;
 use cluster_tests::mqtt::{Client, Options};
 use cluster_tests::report::Table;
@@ -54,7 +54,7 @@ fn a_restart_restores_every_session() {
 #[ignore = "release: takes much memory or disk"]
 fn expired_sessions_leave_no_memory_behind() {
     // Resident memory drifts by about 3 MB without a leak. With this many sessions, the limit below amounts to 5 MB.
-    let churned = churn(Arenas::One, 20, 9_000);
+    let churned = churn(20, 9_000);
     churned.samples.iter().for_each(|sample| println!("{sample:?}"));
     let growth = churned.bytes_per_session(5);
     // A leaked session would keep at least its name: eighty bytes or more.

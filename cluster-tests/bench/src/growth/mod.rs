@@ -6,7 +6,7 @@ mod stall;
 use std::io;
 
 use clap::ValueEnum;
-use cluster_tests::growth::{Arenas, Grown, churn};
+use cluster_tests::growth::{Grown, churn};
 use cluster_tests::report::{Table, environment, mb, seconds, thousands};
 
 use super::at_least;
@@ -60,7 +60,7 @@ pub fn run(&Args { ref parts, sessions }: &Args) -> io::Result<()> {
 }
 
 fn add_churn(table: &mut Table, sessions: usize) {
-    let churned = churn(Arenas::Many, SAMPLES, sessions.div_ceil(SAMPLES));
+    let churned = churn(SAMPLES, sessions.div_ceil(SAMPLES));
     table.add("time to create and expire all sessions", seconds(churned.took));
     for sample in churned.samples.iter().skip(SHOWN_EVERY - 1).step_by(SHOWN_EVERY) {
         table.add(format!("resident memory after {} sessions", sample.made), mb(sample.memory_kb * 1024));
