@@ -18,6 +18,8 @@ const ENCODED_BYTES_MAX: u64 = 2 << 10;
 const BLOCK_BYTES: usize = 32 << 10;
 /// About what a frame takes besides its message, for each feed.
 const FRAME_OVERHEAD: u64 = 32;
+/// Room for what [`weight`] leaves out, such as the annotation.
+const FRAME_SLACK_BYTES: usize = 1 << 10;
 /// The memory of a record and its message besides their contents, and of each feed's entries in the buffer.
 const RECORD_MEMORY: u64 = 288;
 const TARGET_MEMORY: u64 = 80;
@@ -60,7 +62,11 @@ impl Content {
                 to.extend_from_slice(frame);
                 Ok(())
             }
-            Self::Shared(record) => format::encode(record, to),
+            Self::Shared(record) => {
+                // Otherwise the fields behind a large payload would grow the buffer, which copies the payload again.
+                to.reserve(weight(record) as usize + FRAME_SLACK_BYTES);
+                format::encode(record, to)
+            }
         }
     }
 }

@@ -124,3 +124,14 @@ fn a_pass_frees_space_in_bounded_steps_while_records_are_written() {
     assert!(end > 3_030 && store.bytes() < before / 2, "{} of {before}", store.bytes());
     assert_complete(&store, &thirds(end));
 }
+
+#[test]
+fn the_frame_of_a_large_record_takes_no_more_memory_than_its_size() {
+    let plain = record_at(0, &[(1, 0), (2, 0)], &"x".repeat(1 << 20));
+    let annotation = Some(Box::new(state::Annotation { timestamp_ms: 7, failure: None, date_ms: Some(5) }));
+    for record in [Arc::new(Record { annotation, ..Record::clone(&plain) }), plain] {
+        let mut frame = Vec::new();
+        crate::unwritten::Content::Shared(record).write_frame(&mut frame).expect("a frame");
+        assert!(frame.capacity() < frame.len() * 11 / 10, "{} for {} bytes", frame.capacity(), frame.len());
+    }
+}
