@@ -26,10 +26,12 @@ const FEW: usize = 200;
 const MAX_FLOOR: Duration = Duration::from_secs(3);
 
 /// After an attack, the node may use this fraction more memory than before, or this many kB more. The log caches up to
-/// 8 MiB of its latest entries, which an attack may be the first to fill, and the allocator keeps as much again in the
-/// arenas of the threads involved.
+/// 8 MiB of its latest entries, which an attack may be the first to fill, and the allocator keeps free pages for the
+/// threads involved.
 const MEMORY_PART: u64 = 10;
 const MEMORY_KB: u64 = 24 << 10;
+/// In addition, each event loop keeps its pool of write buffers. A node has a loop per core.
+const POOL_KB: u64 = 4 << 10;
 /// Time to clean up after the attackers: longer than all time-outs of the configuration used here.
 const RECOVERS: Duration = Duration::from_secs(60);
 
@@ -106,7 +108,8 @@ impl Arena {
 
     #[track_caller]
     fn recovers(&self, what: &str, before_kb: u64, peak_kb: u64) {
-        let bound_kb = (before_kb + before_kb / MEMORY_PART).max(before_kb + MEMORY_KB);
+        let loops = std::thread::available_parallelism().expect("a core count").get() as u64;
+        let bound_kb = before_kb + (before_kb / MEMORY_PART).max(MEMORY_KB + loops * POOL_KB);
         let settled =
             within(RECOVERS, || Some(self.plan.process.memory_kb()).filter(|now_kb| *now_kb <= bound_kb));
         let now_kb = self.plan.process.memory_kb();
