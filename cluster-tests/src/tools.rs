@@ -22,12 +22,13 @@ pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(name)
 }
 
-/// A program built by cargo, in the directory of this executable or the one above.
+/// A program built by cargo, in the directory of the profile that this executable was built with.
 ///
 /// # Panics
 /// When there is none.
 pub fn built(name: &str) -> PathBuf {
     let this = std::env::current_exe().expect("the path of this program");
-    let found = this.ancestors().skip(1).take(2).map(|dir| dir.join(name)).find(|path| path.is_file());
+    // Binaries are in that directory, and tests in `build/PACKAGE/HASH/out` below it.
+    let found = this.ancestors().skip(1).take(5).map(|dir| dir.join(name)).find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("no {name} near {}: cargo build -p {name}", this.display()))
 }

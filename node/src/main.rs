@@ -11,8 +11,7 @@ static ALLOCATOR: Allocator = Allocator;
 static MANUAL: &[ManualFile] = include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 fn main() -> ExitCode {
-    Allocator::disable_huge_pages();
-    Allocator::limit_page_reclaim();
+    Allocator::configure();
     util::version::set_commit(env!("BUILD_COMMIT"));
     api::set_manual(MANUAL);
     logging::abort_on_panic();

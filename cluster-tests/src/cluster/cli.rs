@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-/// The binary under test: `ROOKERY_BIN`, or `rookery` in the folder above the test executable's.
+/// The binary under test: `ROOKERY_BIN`, or the `rookery` that cargo built with the tests.
 ///
 /// # Panics
 /// When there is none.

@@ -14,11 +14,7 @@ use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkP
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{AF_INET, IPPROTO_TCP};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
-
-/// Size of the buffer for an answer about one socket.
-const ANSWER_BYTES: usize = 4096;
 
 /// Maps connections to the nodes of one cluster.
 pub struct Callers {
@@ -33,7 +29,7 @@ impl Callers {
     /// # Errors
     /// When the kernel offers no socket diagnostics.
     pub fn new(dir: &Path) -> io::Result<Self> {
-        let mut kernel = Socket::new(NETLINK_SOCK_DIAG)?;
+        let kernel = Socket::new(libc::NETLINK_SOCK_DIAG)?;
         kernel.bind_auto()?;
         kernel.connect(&NetlinkAddr::new(0, 0))?;
         Ok(Callers { dir: dir.to_owned(), runs: HashMap::new(), kernel })
@@ -87,8 +83,7 @@ impl Callers {
         let mut bytes = vec![0; question.buffer_len()];
         question.serialize(&mut bytes);
         self.kernel.send(&bytes, 0).expect("the query is sent");
-        let mut answer = Vec::with_capacity(ANSWER_BYTES);
-        self.kernel.recv(&mut answer, 0).expect("the kernel answers");
+        let (answer, _) = self.kernel.recv_from_full().expect("the kernel answers");
         match NetlinkMessage::<SockDiagMessage>::deserialize(&answer).expect("a message").payload {
             NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(socket)) => Some(socket.header.inode),
             _ => None,

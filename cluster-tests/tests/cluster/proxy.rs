@@ -141,7 +141,7 @@ fn a_proxy_without_a_valid_header_is_disconnected() {
         ("HTTP", b"GET /mqtt HTTP/1.1\r\nHost: x\r\n\r\n"),
         ("TLS", &[0x16, 3, 1, 0, 5]),
         ("invalid addresses", b"PROXY TCP4 192.0.2 192.0.2.1 1 1\r\n"),
-        ("a line that does not end", &[b'P', b'R', b'O', b'X', b'Y', b' '].repeat(20)),
+        ("a line that does not end", &b"PROXY ".repeat(20)),
         ("a wrong sum", &wrong_sum),
         ("64 KiB", &long),
     ];

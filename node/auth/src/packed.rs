@@ -45,7 +45,7 @@ impl Principal {
             subscriptions: subscriptions.to_vec(),
             claims: claims.to_vec(),
         };
-        let mut bytes = postcard::to_stdvec(&packed).ok()?;
+        let mut bytes = postcard::to_vec(&packed).ok()?;
         bytes.extend(tenant.iter().flat_map(|tenant| tenant.name().bytes()));
         (Self::unpack(&bytes, method)? == *self).then(|| bytes.into())
     }

@@ -10,6 +10,7 @@ use std::io::{self, Read};
 use std::ops::Range;
 
 use state::{Annotation, Record};
+use util::wire::{self, Malformed};
 
 pub(crate) const FILE_HEADER: [u8; 8] = *b"RKRYMSG\x01";
 pub(crate) const FRAME_HEADER_LEN: usize = 8;
@@ -26,12 +27,11 @@ pub(crate) fn damaged(what: &str) -> io::Error {
 pub(crate) fn encode(record: &Record, to: &mut Vec<u8>) -> io::Result<()> {
     let start = to.len();
     to.extend_from_slice(&[0; FRAME_HEADER_LEN]);
-    // Not `to_extend`, which copies byte by byte in an unoptimized build, and would stall `apply`.
-    postcard::to_io(record, &mut *to).map_err(io::Error::other)?;
+    wire::append(to, record).map_err(io::Error::other)?;
     if let Some(annotation) = &record.annotation {
-        postcard::to_io(annotation, &mut *to).map_err(io::Error::other)?;
+        wire::append(to, annotation).map_err(io::Error::other)?;
         if let Some(date_ms) = &annotation.date_ms {
-            postcard::to_io(date_ms, &mut *to).map_err(io::Error::other)?;
+            wire::append(to, date_ms).map_err(io::Error::other)?;
         }
     }
     fill_header(&mut to[start..])
@@ -77,7 +77,7 @@ fn checked_body(frame: &[u8]) -> io::Result<&[u8]> {
 }
 
 pub(crate) fn decode_body(body: &[u8]) -> io::Result<Record> {
-    let malformed = |error| damaged(&format!("a stored message is malformed: {error}"));
+    let malformed = |error| damaged(&format!("a stored message is malformed: {}", Malformed::from(error)));
     let (mut record, rest) = postcard::take_from_bytes::<Record>(body).map_err(malformed)?;
     if !rest.is_empty() {
         let (mut annotation, rest) = postcard::take_from_bytes::<Annotation>(rest).map_err(malformed)?;

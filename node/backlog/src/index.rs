@@ -85,7 +85,7 @@ pub(crate) struct Run {
     pub feed: FeedId,
     pub bucket: u64,
     pub file: FileId,
-    pub slots: SmallVec<[Slot; 1]>,
+    pub slots: SmallVec<Slot, 1>,
 }
 
 impl Run {
@@ -352,7 +352,7 @@ pub(crate) fn parts<const N: usize>(key: &[u8]) -> io::Result<[u64; N]> {
 }
 
 fn encode(value: &impl Serialize) -> io::Result<Option<Vec<u8>>> {
-    postcard::to_stdvec(value).map(Some).map_err(io::Error::other)
+    postcard::to_vec(value).map(Some).map_err(io::Error::other)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(value: &[u8]) -> io::Result<T> {

@@ -75,14 +75,14 @@ impl Content {
 #[derive(Clone)]
 pub(crate) struct Keys {
     pub offset: Offset,
-    pub addresses: SmallVec<[Address; 1]>,
+    pub addresses: SmallVec<Address, 1>,
     /// 0 unless a stream has the record.
     topic_hash: u64,
 }
 
 impl Keys {
     pub(crate) fn of(record: &Record) -> Self {
-        let addresses: SmallVec<_> = record.targets.iter().map(|target| target.address()).collect();
+        let addresses: SmallVec<_, 1> = record.targets.iter().map(|target| target.address()).collect();
         let topic_hash =
             if addresses.iter().any(is_in_stream) { topic_hash(record.message.topic()) } else { 0 };
         Self { offset: record.offset, addresses, topic_hash }

@@ -217,7 +217,7 @@ impl Connection {
         };
         self.awaits_pong = false;
         let is_pong = matches!(decode_from_server(&packet, self.version)?, Packet::PingResp);
-        Ok(Some(packet).filter(|_| !is_pong))
+        Ok((!is_pong).then_some(packet))
     }
 
     pub(super) fn packet_id(&mut self) -> u16 {

@@ -192,11 +192,11 @@ impl Name {
         let mut file = self.open(folder).map_err(|why| stopped(0, why))?;
         // A crash or a full disk left half a line. It may be somebody else's, and tools may have read it: it stays.
         let length = file.metadata().map_err(|error| stopped(0, error.to_string()))?.len();
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if length > 0 {
             file.read_exact_at(&mut last, length - 1).map_err(|error| stopped(0, error.to_string()))?;
         }
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n").map_err(|error| stopped(0, error.to_string()))?;
         }
         let written = write_lines(&mut file, lines);

@@ -75,7 +75,7 @@ impl Server {
         let accept = async move {
             // They end with the service.
             let mut connections = tokio::task::JoinSet::new();
-            for connection in 1.. {
+            for connection in 1..=usize::MAX {
                 let (stream, _) = listener.accept().await.expect("a connection");
                 let (tls, log, reply) = (tls.clone(), log.clone(), reply.clone());
                 connections.spawn(async move {

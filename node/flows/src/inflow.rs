@@ -431,10 +431,7 @@ fn id_of(flow: &str, server: &str, record: &Record) -> Id {
         hash.update(&record.at_ms.to_be_bytes());
     }
     let hash = hash.finish();
-    let mut words = hash
-        .as_ref()
-        .chunks_exact(8)
-        .map(|word| word.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)));
+    let mut words = hash.as_ref().as_chunks().0.iter().copied().map(u64::from_be_bytes);
     let mut word = || words.next().unwrap_or_default();
     Id { node: word(), epoch: word(), index: word() }
 }

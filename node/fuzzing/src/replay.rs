@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const SEED: u64 = 0x526F_6F6B;
 /// The largest size of a file of the corpus, bytes, and the largest number of files per target.

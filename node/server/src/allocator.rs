@@ -4,7 +4,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_long};
+use std::ffi::c_long;
 use std::time::Duration;
 
 use libmimalloc_sys as mi;
@@ -13,19 +13,6 @@ use util::env::{self, Instant};
 
 /// Every block of mimalloc is aligned at least this far.
 const NATURAL_ALIGN: usize = size_of::<usize>();
-
-unsafe extern "C" {
-    // The crate declares these only with a feature that adds a dependency.
-    safe fn mi_collect(force: bool);
-    safe fn mi_thread_init();
-    fn mi_option_get(option: c_int) -> c_long;
-    fn mi_option_set(option: c_int, value: c_long);
-}
-
-/// `mi_option_purge_delay`, in milliseconds.
-const PURGE_DELAY: c_int = 15;
-/// `mi_option_page_max_reclaim`, in pages per thread and size class. Negative: unlimited.
-const PAGE_MAX_RECLAIM: c_int = 41;
 
 /// How long an idle thread of a blocking pool lives. mimalloc keeps about 2 MB of free pages for each until it exits.
 /// tokio wakes idle threads in turn, so with its default of 10 s, periodic tasks alone keep a dozen of them alive.
@@ -38,7 +25,8 @@ fn collect_if_due() {
     let now = env::now();
     if COLLECTED_AT.get().is_none_or(|at| now >= at + COLLECT_INTERVAL) {
         COLLECTED_AT.set(Some(now));
-        mi_collect(false);
+        // SAFETY: it has no preconditions.
+        unsafe { mi::mi_collect(false) }
     }
 }
 
@@ -46,12 +34,15 @@ fn collect_if_due() {
 ///
 /// mimalloc has no timer: it purges only when a thread releases another page, which an idle node may never do.
 pub(crate) fn purge() {
-    // A thread that has not allocated yet has no heap, and would collect nothing.
-    mi_thread_init();
-    mi_collect(true);
+    // SAFETY: neither has preconditions.
+    unsafe {
+        // A thread that has not allocated yet has no heap, and would collect nothing.
+        mi::mi_thread_init();
+        mi::mi_collect(true);
+    }
 }
 
-/// While this exists, freed pages go back to the system at once. By default mimalloc keeps them for a second, which saves
+/// While this exists, freed pages go back to the system at once. Otherwise mimalloc keeps them for a second, which saves
 /// page faults, but makes a node that churns through large buffers a third larger.
 pub(crate) struct EagerPurge {
     usual_delay_ms: c_long,
@@ -63,9 +54,9 @@ impl EagerPurge {
         purge();
         // SAFETY: the option exists, and is one word, which mimalloc reads anew for each purge.
         unsafe {
-            let usual_delay_ms = mi_option_get(PURGE_DELAY);
+            let usual_delay_ms = mi::mi_option_get(mi::mi_option_purge_delay);
             // A negative delay means that the operator has disabled purging.
-            mi_option_set(PURGE_DELAY, usual_delay_ms.min(0));
+            mi::mi_option_set(mi::mi_option_purge_delay, usual_delay_ms.min(0));
             Self { usual_delay_ms }
         }
     }
@@ -74,7 +65,7 @@ impl EagerPurge {
 impl Drop for EagerPurge {
     fn drop(&mut self) {
         // SAFETY: as in `begin`.
-        unsafe { mi_option_set(PURGE_DELAY, self.usual_delay_ms) }
+        unsafe { mi::mi_option_set(mi::mi_option_purge_delay, self.usual_delay_ms) }
     }
 }
 
@@ -93,28 +84,16 @@ impl Allocator {
         builder
     }
 
-    /// Bounds the pages that a thread takes back by freeing a block in them.
-    ///
-    /// Only a page's owner notices that other threads have emptied it. `apply` allocates what the event loops free, and
-    /// its thread goes idle whenever it hands off the runtime, so each handoff would strand a whole fan-out.
-    pub fn limit_page_reclaim() {
-        // SAFETY: the option exists, and is one word, which mimalloc reads anew for each page.
+    /// Changes the defaults of mimalloc that keep freed memory resident. The operator's `MIMALLOC_*` variables win.
+    pub fn configure() {
+        // SAFETY: the options exist, and mimalloc stores them atomically.
         unsafe {
-            if mi_option_get(PAGE_MAX_RECLAIM) < 0 {
-                mi_option_set(PAGE_MAX_RECLAIM, 4);
-            }
-        }
-    }
-
-    /// Opts the process out of transparent huge pages, unless the operator has set mimalloc's `MIMALLOC_ALLOW_THP`.
-    ///
-    /// Where they are set to `always`, touching one byte makes 2 MiB resident, and khugepaged faults in again what
-    /// mimalloc has purged. That multiplies the memory of an idle node, and counts against the memory limit.
-    pub fn disable_huge_pages() {
-        #[cfg(target_os = "linux")]
-        if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
-            // A sandbox may deny this, which only costs memory.
-            let _ = rustix::thread::disable_transparent_huge_pages(true);
+            // Bounds the pages that a thread takes back by freeing a block in them. Only a page's owner notices that other
+            // threads have emptied it. `apply` allocates what the event loops free, and its thread goes idle whenever it
+            // hands off the runtime, so each handoff would strand a whole fan-out.
+            mi::mi_option_set_default(mi::mi_option_page_max_reclaim, 4);
+            // Free pages are purged after one second instead of four.
+            mi::mi_option_set_default(mi::mi_option_arena_purge_mult, 1);
         }
     }
 }
@@ -208,13 +187,13 @@ mod tests {
     fn a_freed_buffer_is_returned_by_a_purge_on_any_thread_or_eagerly() {
         assert!(is_returned(|| std::thread::spawn(purge).join().unwrap()));
         let eager = EagerPurge::begin();
-        assert_eq!(eager.usual_delay_ms, 1_000, "mimalloc has renumbered its options");
+        assert_eq!(eager.usual_delay_ms, 1_000);
         assert!(is_returned(|| ()));
     }
 
     #[test]
     fn an_idle_thread_does_not_keep_what_another_has_freed() {
-        Allocator::limit_page_reclaim();
+        Allocator::configure();
         let anonymous = || crate::memory::resident_and_anonymous_bytes().unwrap().1;
         let layout = Layout::from_size_align(11_000, NATURAL_ALIGN).unwrap();
         // SAFETY: the size is not zero, and the block is written within its layout.
@@ -258,6 +237,7 @@ mod tests {
 
     #[test]
     fn a_large_buffer_has_a_page_of_its_own() {
-        assert_eq!(stride(90_000), Some(128 << 10), "the C flags in .cargo/config.toml were overridden");
+        // In a shared page, they would be 96 KiB apart. Their own pages take 128 KiB, in which they start at varying offsets.
+        assert!(stride(90_000) > Some(96 << 10), "mimalloc was built with its large pages");
     }
 }

@@ -50,7 +50,7 @@ pub struct PublishOrder {
     births: u32,
     forwarded: u32,
     /// Nodes that got forwards at QoS 0, which are not acknowledged.
-    unconfirmed: SmallVec<[NodeId; 2]>,
+    unconfirmed: SmallVec<NodeId, 2>,
     barrier: LogIndex,
     /// A publish is being delivered to very many subscribers of this node.
     broadcasting: bool,
@@ -325,7 +325,7 @@ impl PublishOrder {
     }
 
     /// Takes the nodes that need a fence frame before anything can be logged. A fence counts as a forward.
-    pub fn take_unconfirmed(&mut self) -> SmallVec<[NodeId; 2]> {
+    pub fn take_unconfirmed(&mut self) -> SmallVec<NodeId, 2> {
         std::mem::take(&mut self.unconfirmed)
     }
 

@@ -168,7 +168,7 @@ pub struct Annotation {
 /// The encodings of a frame.
 pub trait Frame: Serialize + DeserializeOwned {
     fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("every member has a known length")
+        postcard::to_vec(self).expect("every member has a known length")
     }
 
     /// # Errors

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::Value;
 use crate::budget::{Budget, Exceeded};
@@ -15,7 +15,7 @@ use crate::val::{Step, Val, find};
 const VISIT_WORK: usize = 30;
 
 /// What a walk has found. A few values need no memory of their own.
-pub type Found<'a> = SmallVec<[Val<'a>; 8]>;
+pub type Found<'a> = SmallVec<Val<'a>, 8>;
 
 /// The ways to all members that a statement names.
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ impl Members {
 
     fn slots<'a>(&self, budget: &Budget) -> Result<Found<'a>, Exceeded> {
         budget.allocate(self.root.to * size_of::<Val<'_>>())?;
-        Ok(smallvec![Val::Null; self.root.to])
+        Ok(std::iter::repeat_n(Val::Null, self.root.to).collect())
     }
 
     /// The way to a member, as it is written after `payload`.

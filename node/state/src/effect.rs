@@ -102,7 +102,7 @@ impl Effect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtQos0 {
     pub client: Arc<str>,
-    pub subscription_ids: SmallVec<[u32; 4]>,
+    pub subscription_ids: SmallVec<u32, 4>,
     pub retain_as_published: bool,
 }
 

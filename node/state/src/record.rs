@@ -97,7 +97,7 @@ impl Target {
 }
 
 /// Most records belong to one feed.
-type Targets = SmallVec<[Target; 1]>;
+type Targets = SmallVec<Target, 1>;
 
 mod as_sequence {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

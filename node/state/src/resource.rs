@@ -187,6 +187,6 @@ mod tests {
             publish_rate: Some(6),
             memory_bytes: Some(7),
         };
-        assert_eq!(postcard::to_stdvec(&quotas).expect("encodable"), [1, 1, 1, 2, 0, 1, 4, 1, 5, 1, 6]);
+        assert_eq!(postcard::to_vec(&quotas).expect("encodable"), [1, 1, 1, 2, 0, 1, 4, 1, 5, 1, 6]);
     }
 }

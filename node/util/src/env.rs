@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::{Interval, MissedTickBehavior};
@@ -25,7 +25,7 @@ pub use pauses::PauseWitnesses;
 pub use tokio::time::Instant;
 
 thread_local! {
-    static RNG: RefCell<StdRng> = RefCell::new(StdRng::from_os_rng());
+    static RNG: RefCell<StdRng> = RefCell::new(rand::make_rng());
 }
 
 /// The monotonic clock.

@@ -21,6 +21,7 @@ pub mod text;
 pub mod tls_error;
 pub mod url;
 pub mod version;
+pub mod wire;
 pub mod workers;
 
 #[cfg(test)]

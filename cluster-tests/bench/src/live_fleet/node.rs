@@ -26,8 +26,7 @@ pub struct Args {
 pub fn serve(args: Args) -> io::Result<()> {
     // A release build of the driver aborts on a panic, without stopping its nodes.
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    Allocator::disable_huge_pages();
-    Allocator::limit_page_reclaim();
+    Allocator::configure();
     server::logging::abort_on_panic();
     let sources = Sources { file: Some(args.config), assignments: args.set };
     let read = sources.read().map_err(|error| io::Error::other(format!("{error:?}")))?;

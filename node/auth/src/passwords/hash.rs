@@ -234,7 +234,7 @@ mod tests {
         assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret") && !hash.verifies(b""));
         assert_eq!(hash.expose().parse::<PasswordHash>().as_ref(), Ok(&hash));
         assert_eq!(format!("{hash:?}"), "PasswordHash(argon2id, …)");
-        assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&hash).unwrap()), Ok(hash));
+        assert_eq!(postcard::from_bytes(&postcard::to_vec(&hash).unwrap()), Ok(hash));
     }
 
     #[test]
@@ -319,7 +319,7 @@ mod tests {
         ] {
             let hash = read(scheme, salt, text).expect(text);
             assert!(hash.verifies(b"secret") && !hash.verifies(b"Secret"), "{scheme} {text}");
-            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&hash).unwrap()), Ok(hash));
+            assert_eq!(postcard::from_bytes(&postcard::to_vec(&hash).unwrap()), Ok(hash));
         }
         assert!(!read("sha256:suffix", "pepper", prefixed).unwrap().verifies(b"secret"));
         for text in ["", "secret", "é", &prefixed[1..], &prefixed[2..], &prefixed.replace("74", "+4")] {

@@ -350,7 +350,7 @@ mod tests {
         ] {
             let rule: Rule = line.parse().expect("a rule");
             assert_eq!(rule.to_string(), line);
-            assert_eq!(postcard::from_bytes::<Rule>(&postcard::to_stdvec(&rule).unwrap()), Ok(rule));
+            assert_eq!(postcard::from_bytes::<Rule>(&postcard::to_vec(&rule).unwrap()), Ok(rule));
         }
     }
 

@@ -47,7 +47,7 @@ impl Liveness {
             files: Cow::Borrowed(&self.files),
             counted_len: counted.len(),
         };
-        let mut bytes = postcard::to_stdvec(&(FORMAT, header)).expect("numbers can be encoded");
+        let mut bytes = postcard::to_vec(&(FORMAT, header)).expect("numbers can be encoded");
         bytes.extend_from_slice(counted);
         bytes.extend_from_slice(self.uncounted.as_bytes());
         bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());

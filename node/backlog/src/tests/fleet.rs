@@ -69,8 +69,7 @@ fn an_index_with_a_key_per_run_is_converted_without_reading_a_message() {
     let mut changes: Vec<_> = pages(&volume).into_iter().map(|(key, _)| (key, None)).collect();
     let add_old_keys = |runs: &[crate::index::Run]| {
         for run in runs {
-            changes
-                .push((key(2, &[run.feed, run.bucket, run.file]), postcard::to_stdvec(&run.slots[..]).ok()));
+            changes.push((key(2, &[run.feed, run.bucket, run.file]), postcard::to_vec(&run.slots[..]).ok()));
         }
     };
     store.index().for_each_bucket(add_old_keys).expect("an index");

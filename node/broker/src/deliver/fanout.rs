@@ -147,7 +147,7 @@ impl<'a> Fanout<'a> {
         if let [only] = matches.as_slice() {
             return only.iter().filter(|s| self.deliver_to(s)).count();
         }
-        let mut all: SmallVec<[&Subscriber; 16]> = matches.iter().flat_map(Recipients::iter).collect();
+        let mut all: SmallVec<&Subscriber, 16> = matches.iter().flat_map(Recipients::iter).collect();
         all.retain(|s| !(s.options.no_local && s.conn.client() == self.publication.publisher));
         let copy_of = |s: &&Subscriber| (s.conn.id(), s.options.copy_key(s.id));
         all.sort_by_key(|s| (copy_of(s), s.id));
@@ -158,7 +158,7 @@ impl<'a> Fanout<'a> {
             }
             let qos = same.iter().map(|s| s.options.qos).max().unwrap_or_default();
             let retain_as_published = same.iter().any(|s| s.options.retain_as_published);
-            let mut ids: SmallVec<[u32; 2]> = same.iter().map(|s| s.id).filter(|id| *id != 0).collect();
+            let mut ids: SmallVec<u32, 2> = same.iter().map(|s| s.id).filter(|id| *id != 0).collect();
             ids.dedup();
             self.deliver(&same[0].conn, qos, retain_as_published, &ids);
         }

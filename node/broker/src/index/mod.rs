@@ -25,7 +25,7 @@ use self::subscribers::{Recipients, Subscriber, Subscribers, find};
 pub type IndexLock = ShardedRwLock<SubscriberIndex>;
 
 /// The subscribers of each filter that matches a topic.
-pub type Matches = SmallVec<[Recipients; 2]>;
+pub type Matches = SmallVec<Recipients, 2>;
 
 /// The announcement of a filter, until it is live: until all other nodes send matching messages to this one.
 struct Announcement {
@@ -35,7 +35,7 @@ struct Announcement {
     waiting: RouteWaits,
 }
 
-type RouteWaits = SmallVec<[Arc<RouteWait>; 1]>;
+type RouteWaits = SmallVec<Arc<RouteWait>, 1>;
 
 /// An action that waits until a number of routes are live: a SUBACK.
 pub struct RouteWait {

@@ -122,7 +122,7 @@ impl Clients {
         oldest_first(found)
     }
 
-    fn with_key(&self, registry: &Registry, key: ClientKey) -> SmallVec<[Arc<Conn>; 1]> {
+    fn with_key(&self, registry: &Registry, key: ClientKey) -> SmallVec<Arc<Conn>, 1> {
         let mut found = SmallVec::new();
         // A search that accepts nothing sees every entry with this hash.
         registry.connections.find(spread(key), |conn| {

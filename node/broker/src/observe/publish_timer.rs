@@ -36,7 +36,7 @@ impl PublishTimer {
     #[inline]
     pub fn begin(&self, conn: &Conn, ticket: AckTicket) {
         let take_requested =
-            || self.requested.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            || self.requested.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if ticket.0.is_multiple_of(TIMED_EVERY) || take_requested().is_ok() {
             self.start(conn, ticket);
         }

@@ -97,7 +97,7 @@ struct Plan {
     /// Other nodes with subscribers.
     nodes: NodeIds,
     /// The filters of the shared subscriptions that match, each with the node that gets the message.
-    shared: SmallVec<[(Arc<str>, NodeId); 1]>,
+    shared: SmallVec<(Arc<str>, NodeId), 1>,
     /// The persistent sessions here that get it at QoS 0.
     online: Online,
     /// The length of the search in the topic index.

@@ -52,7 +52,7 @@ impl RateLimiters {
     pub(super) fn invalidate(&self, has_quotas: bool) {
         let next =
             |generation: u16| (has_quotas || generation != 0).then(|| generation.wrapping_add(1).max(1));
-        if self.generation.fetch_update(Ordering::Release, Ordering::Relaxed, next).is_ok() {
+        if self.generation.try_update(Ordering::Release, Ordering::Relaxed, next).is_ok() {
             self.changed.notify_one();
         }
     }

@@ -36,7 +36,7 @@ impl SharedSubscriptions {
         if strategy == Strategy::Local && nodes.iter().any(|(node, _)| *node == self.node.me) {
             return Some(self.node.me);
         }
-        let slots: SmallVec<[Slot; 8]> = nodes
+        let slots: SmallVec<Slot, 8> = nodes
             .iter()
             .map(|(node, members)| Slot { key: key_of_node(*node), weight: (*members).max(1) })
             .collect();
@@ -71,7 +71,7 @@ impl SharedSubscriptions {
         let members = index.members(filter);
         let (clean, slots, group) =
             members.map_or((&[][..], &[][..], 0), |m| (m.subscribers, m.slots, m.group));
-        let all: SmallVec<[Slot; 8]>;
+        let all: SmallVec<Slot, 8>;
         let slots = if online.is_empty() {
             slots
         } else {
@@ -121,9 +121,9 @@ impl SharedSubscriptions {
     }
 
     /// The persistent members that are online here and get a message of `qos` at QoS 0.
-    pub(super) fn online_at_qos_0(&self, filter: &str, qos: QoS) -> SmallVec<[Subscriber; 4]> {
+    pub(super) fn online_at_qos_0(&self, filter: &str, qos: QoS) -> SmallVec<Subscriber, 4> {
         let me = self.node.me;
-        let mut found: SmallVec<[(Arc<str>, u32, bool); 4]> = SmallVec::new();
+        let mut found: SmallVec<(Arc<str>, u32, bool), 4> = SmallVec::new();
         self.node.state().shared().online_qos0(filter, me, qos, |client, id, retain_as_published| {
             found.push((client.clone(), id, retain_as_published));
         });

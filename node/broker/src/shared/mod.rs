@@ -133,7 +133,7 @@ impl SharedSubscriptions {
     ) -> Option<Offer> {
         let online = self.online_at_qos_0(share.filter, publication.qos);
         let fanout = Fanout::new(&self.dispatcher, publication);
-        let mut unable: SmallVec<[u64; 4]> = except.into_iter().collect();
+        let mut unable: SmallVec<u64, 4> = except.into_iter().collect();
         let (mut why, mut may_defer) = (None, when_busy == WhenBusy::Defer);
         let mut remaining = None;
         let mut next = |unable: &[u64]| {
@@ -198,7 +198,7 @@ impl SharedSubscriptions {
         }
         // Ask the other nodes in a ring, each once. One that cannot be reached gets the message only if none
         // can.
-        let others: SmallVec<[NodeId; 8]> = nodes.into_iter().filter(|node| *node != self.node.me).collect();
+        let others: SmallVec<NodeId, 8> = nodes.into_iter().filter(|node| *node != self.node.me).collect();
         let (before, after) = others.split_at(others.partition_point(|node| *node < self.node.me));
         let ring = || after.iter().chain(before);
         let next = ring().find(|node| self.node.forwarder.is_up(**node)).or_else(|| ring().next());

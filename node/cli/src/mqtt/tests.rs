@@ -165,7 +165,6 @@ async fn packets_travel_in_binary_websocket_frames_of_the_mqtt_subprotocol() {
     };
     let client = tokio::spawn(run(command, Format::Json));
     let (stream, _) = listener.accept().await.expect("a client");
-    #[expect(clippy::result_large_err, reason = "the type is the library's")]
     let upgrade = |request: &Request, mut response: Response| {
         assert_eq!(request.uri().path(), "/mqtt");
         let offered = request.headers().get("sec-websocket-protocol").expect("a subprotocol").clone();

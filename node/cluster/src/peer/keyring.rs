@@ -380,7 +380,8 @@ fn fresh(cluster: ClusterId, node: NodeId, grant: Grant, promised: u64) -> Resul
 
 /// Encodes a version, the value and a checksum.
 fn seal(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = postcard::to_extend(value, vec![FORMAT]).expect("bytes and numbers have an encoding");
+    let mut bytes = vec![FORMAT];
+    postcard::to_extend(value, &mut bytes).expect("bytes and numbers have an encoding");
     let crc = crc32c::crc32c(&bytes);
     bytes.extend_from_slice(&crc.to_be_bytes());
     bytes

@@ -53,7 +53,7 @@ impl RaftLog {
     ) -> io::Result<Packed> {
         if !packed.0.is_empty() {
             // The replay at a start does not go through `prefetch`.
-            let _ = self.prefetched.fetch_update(Relaxed, Relaxed, |bytes| bytes.checked_sub(packed.0.len()));
+            let _ = self.prefetched.try_update(Relaxed, Relaxed, |bytes| bytes.checked_sub(packed.0.len()));
             return Ok(packed);
         }
         while reread.pop_front_if(|entry| entry.log_id != log_id).is_some() {}

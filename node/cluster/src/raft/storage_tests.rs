@@ -92,8 +92,7 @@ impl Replica for Recorder {
     fn install(&self, _index: LogIndex, from: &mut dyn Read) -> io::Result<()> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
-        *self.elapsed.lock() =
-            bytes.chunks_exact(8).map(|b| u64::from_le_bytes(b.try_into().unwrap())).collect();
+        *self.elapsed.lock() = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         Ok(())
     }
 }
@@ -109,7 +108,7 @@ struct RefusedView(Arc<AtomicUsize>, Box<dyn SnapshotView>);
 impl SnapshotView for RefusedView {
     fn write(&self, to: &mut (dyn Write + Send)) -> io::Result<()> {
         let left = |n: usize| n.checked_sub(1);
-        match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left) {
+        match self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, left) {
             Ok(_) => Err(io::ErrorKind::StorageFull.into()),
             Err(_) => self.1.write(to),
         }

@@ -384,7 +384,7 @@ impl Identity {
 }
 
 fn encode_peers(peers: &impl Serialize) -> io::Result<Vec<u8>> {
-    let bytes = postcard::to_stdvec(peers).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(peers).map_err(io::Error::other)?;
     if bytes.len() > MAX_PEERS_LEN {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the address book is too large"));
     }

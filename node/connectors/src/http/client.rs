@@ -146,7 +146,7 @@ impl Client {
                 Ok(answer) => {
                     // Services also answer an outdated token with 403 or 404. Reconnecting reads the secrets again.
                     let may_be_stale = matches!(answer.status.as_u16(), 401 | 403 | 404 | 407);
-                    self.open = Some(connection).filter(|_| answer.is_whole && !may_be_stale);
+                    self.open = (answer.is_whole && !may_be_stale).then_some(connection);
                     return Ok(answer);
                 }
                 Err(lost) => return Err(Failure::Request(self.describe(lost))),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use mqtt::{Message, QoS, raw};
 use serde::{Deserialize, Serialize};
+use util::wire::{self, Malformed};
 
 use crate::{Arrival, Id, Waiting};
 
@@ -116,10 +117,10 @@ pub fn write(Waiting { id, arrival, .. }: &Waiting, to: &mut Vec<u8>) -> io::Res
     };
     let start = to.len();
     to.extend_from_slice(&[0; PREFIX_LEN]);
-    postcard::to_io(&record, &mut *to).map_err(io::Error::other)?;
+    wire::append(to, &record).map_err(io::Error::other)?;
     if let Some(position) = &arrival.birth_position {
         // Older releases ignore what follows the record.
-        postcard::to_io(position, &mut *to).map_err(io::Error::other)?;
+        wire::append(to, position).map_err(io::Error::other)?;
     }
     let (before, message) = to.split_at_mut(start + PREFIX_LEN);
     let length = u32::try_from(message.len()).map_err(io::Error::other)?;
@@ -134,8 +135,8 @@ pub fn write(Waiting { id, arrival, .. }: &Waiting, to: &mut Vec<u8>) -> io::Res
 /// It is no message.
 pub fn read(origin: Origin, message: &[u8]) -> io::Result<Waiting> {
     let bad = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
-    let (record, rest) =
-        postcard::take_from_bytes::<Record<'_>>(message).map_err(|error| bad(error.to_string()))?;
+    let malformed = |error| bad(Malformed::from(error).to_string());
+    let (record, rest) = postcard::take_from_bytes::<Record<'_>>(message).map_err(malformed)?;
     let birth_position = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
     let qos = QoS::from_u8(record.qos).ok_or_else(|| bad(format!("QoS {}", record.qos)))?;
     let message = Message {
@@ -150,7 +151,7 @@ pub fn read(origin: Origin, message: &[u8]) -> io::Result<Waiting> {
         username: record.username.map(Into::into),
         address: record.address.map(Into::into),
         event: record.event.map(Into::into),
-        birth_position: birth_position.map_err(|error| bad(error.to_string()))?,
+        birth_position: birth_position.map_err(malformed)?,
     };
     let id = Id { node: origin.node, epoch: origin.epoch, index: record.index };
     Ok(Waiting::local(id, Arc::new(arrival)))

@@ -352,7 +352,7 @@ impl<V, F: Borrow<str>> Trie<V, F> {
 
     /// Branches are not recompressed. Owners are charged for a node per level anyway.
     pub(super) fn remove(&mut self, filter: &str) -> Option<V> {
-        let mut path: SmallVec<[(u32, &str); 16]> = SmallVec::new();
+        let mut path: SmallVec<(u32, &str), 16> = SmallVec::new();
         let (mut at, (text, value)) = match self.find(filter, |node, level| path.push((node, level)))? {
             Place::Node { at, is_rest } => (at, self.nodes[at as usize].slot(is_rest).take()?),
             Place::Tail(position) => {
@@ -433,7 +433,7 @@ impl<V, F: Borrow<str>> Trie<V, F> {
         let mut words = Words { known: SmallVec::new(), rest: Some(topic), hasher: &self.hasher };
         // A leading wildcard does not match topics that begin with `$` [MQTT-4.7.2-1].
         let hidden = topic.starts_with('$');
-        let mut branches: SmallVec<[(u32, usize); 32]> = SmallVec::new();
+        let mut branches: SmallVec<(u32, usize), 32> = SmallVec::new();
         let mut next = Some((ROOT, 0));
         while let Some((at, level)) = next.take().or_else(|| branches.pop()) {
             steps += 1;
@@ -474,7 +474,7 @@ impl<V, F: Borrow<str>> Trie<V, F> {
 
 /// The levels of a topic. They are split off when they are needed, because the first one ends most searches.
 struct Words<'t> {
-    known: SmallVec<[Word<'t>; 16]>,
+    known: SmallVec<Word<'t>, 16>,
     rest: Option<&'t str>,
     hasher: &'t RandomState,
 }

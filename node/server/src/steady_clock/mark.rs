@@ -127,7 +127,8 @@ impl Mark {
     }
 
     pub fn to_bytes(self) -> Vec<u8> {
-        let mut bytes = postcard::to_extend(&self, vec![VERSION]).unwrap_or_default();
+        let mut bytes = vec![VERSION];
+        postcard::to_extend(&self, &mut bytes).expect("numbers have an encoding");
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         bytes
     }

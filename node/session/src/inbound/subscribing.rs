@@ -13,7 +13,7 @@ pub(super) fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &
     let stream_offset =
         subscribe.user_properties.iter().find(|(name, _)| *name == "stream-offset").map(|(_, value)| value);
     let filters = global_filters(conn, subscribe.filters.iter().map(|item| item.filter));
-    let items: SmallVec<[SubscribeItem<'_>; 4]> = (subscribe.filters.iter().zip(&filters))
+    let items: SmallVec<SubscribeItem<'_>, 4> = (subscribe.filters.iter().zip(&filters))
         .map(|(item, filter)| SubscribeItem {
             filter,
             options: options_of(conn, &item).into(),
@@ -36,7 +36,7 @@ pub(super) fn subscribe_to(conn: &Arc<Conn>, subscribe: &Subscribe<'_>, batch: &
     conn.context().service.subscribe(conn, subscribe.packet_id, subscribe.subscription_id, &items);
 }
 
-fn global_filters<'a>(conn: &Conn, local: impl Iterator<Item = &'a str>) -> SmallVec<[Cow<'a, str>; 4]> {
+fn global_filters<'a>(conn: &Conn, local: impl Iterator<Item = &'a str>) -> SmallVec<Cow<'a, str>, 4> {
     local.map(|filter| conn.namespace().mount_filter(filter, conn.limits())).collect()
 }
 
@@ -57,7 +57,7 @@ pub(super) fn unsubscribe_from(
     batch: &mut Batch,
 ) -> Result<(), DecodeError> {
     let filters = global_filters(conn, unsubscribe.filters.iter());
-    let filters: SmallVec<[&str; 4]> = filters.iter().map(|filter| &**filter).collect();
+    let filters: SmallVec<&str, 4> = filters.iter().map(|filter| &**filter).collect();
     if conn.context().is_traced() {
         for filter in &filters {
             let (topic, packet_id) = (Some(*filter), Some(unsubscribe.packet_id));

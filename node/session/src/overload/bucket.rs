@@ -107,9 +107,8 @@ impl SharedBucket {
     /// Gives back an event that was not used.
     pub fn give_back(&self, rate: Rate) {
         // This fails only near time 0. The bucket then lacks one event until it is full.
-        let _ = self
-            .full_ns
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ns| ns.checked_sub(rate.each_ns));
+        let _ =
+            self.full_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, |ns| ns.checked_sub(rate.each_ns));
     }
 }
 

@@ -57,7 +57,7 @@ impl PublishLimiter {
                     after(full_ns).saturating_sub(now_ns + BURST_NS.max(interval_ns)).div_ceil(NANOS_PER_MS)
                 };
                 let take = |full_ns| (wait_ms(full_ns) <= HORIZON_MS).then(|| after(full_ns));
-                let Ok(full_ns) = self.full_ns.fetch_update(Relaxed, Relaxed, take) else { return retry };
+                let Ok(full_ns) = self.full_ns.try_update(Relaxed, Relaxed, take) else { return retry };
                 wait_ms(full_ns)
             }
         };

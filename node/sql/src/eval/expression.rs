@@ -196,7 +196,7 @@ impl Context<'_> {
     }
 
     fn call<'s>(&'s self, call: &'s Call, frame: &'s Frame<'s>) -> Result<Val<'s>, Failed> {
-        let mut values = SmallVec::<[Val<'s>; 4]>::new();
+        let mut values = SmallVec::<Val<'s>, 4>::new();
         for argument in &call.arguments {
             let value = self.eval(argument, frame)?;
             if value.is_null() && !call.function.takes_null {

@@ -112,7 +112,7 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     let value = |digit: &u8| char::from(*digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let digits: Vec<u8> = digits.as_bytes().iter().map(value).collect::<Option<_>>()?;
     let (first, pairs) = digits.split_at(digits.len() % 2);
-    Some(first.iter().copied().chain(pairs.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1])).collect())
+    Some(first.iter().copied().chain(pairs.as_chunks().0.iter().map(|[high, low]| high << 4 | low)).collect())
 }
 
 fn md5(bytes: &[u8]) -> String {

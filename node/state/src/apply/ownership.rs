@@ -64,7 +64,7 @@ impl ClaimHandler<'_> {
     fn log_in(&mut self, claim: &Claim, login: &Login) -> Outcome {
         let presence = self.presence();
         let before = presence.user_of(&claim.client).filter(|before| !before.is_of(&login.user));
-        let users: SmallVec<[_; 2]> = before.into_iter().chain(presence.user(&login.user)).collect();
+        let users: SmallVec<_, 2> = before.into_iter().chain(presence.user(&login.user)).collect();
         let outcome = self.admit(claim, login);
         self.tell_users(users);
         outcome

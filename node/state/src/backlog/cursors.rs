@@ -180,7 +180,7 @@ impl Cursors {
     /// Opens a cursor for each of these subscriptions.
     pub(crate) fn follow<'a>(&mut self, subs: impl Iterator<Item = (&'a ArcStr, Sub)>, feeds: &mut Feeds) {
         debug_assert!(!self.is_following());
-        let mut cursors: SmallVec<[Cursor; 8]> = std::mem::take(&mut self.cursors).into_iter().collect();
+        let mut cursors: SmallVec<Cursor, 8> = std::mem::take(&mut self.cursors).into_iter().collect();
         cursors.extend(subs.map(|(filter, sub)| open(filter, sub, feeds)));
         cursors.sort_by(|a, b| a.filter.cmp(&b.filter));
         self.cursors = exact(cursors.into_iter());

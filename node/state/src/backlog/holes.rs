@@ -248,8 +248,8 @@ mod tests {
             holes.add(&gap(positions), 0..10);
         }
         assert_eq!((holes.count(), holes.runs(1..10).collect()), (5, vec![1..2, 6..8, 9..10]));
-        let released = postcard::to_stdvec(&Some(vec![gap(2..6), gap(8..9)])).expect("encodes");
-        assert_eq!(postcard::to_stdvec(&holes).expect("encodes"), released);
+        let released = postcard::to_vec(&Some(vec![gap(2..6), gap(8..9)])).expect("encodes");
+        assert_eq!(postcard::to_vec(&holes).expect("encodes"), released);
         assert_eq!(postcard::from_bytes::<Holes>(&released).expect("decodes"), holes);
 
         assert_eq!(

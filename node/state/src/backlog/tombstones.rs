@@ -73,7 +73,7 @@ impl Page {
         let (mut encoded, mut end, mut erased) = (Vec::new(), Size::default(), Size::default());
         for tombstone in tombstones {
             let delta = (tombstone.start - end, tombstone.size());
-            encoded = postcard::to_extend(&delta, encoded).expect("integers can be encoded");
+            postcard::to_extend(&delta, &mut encoded).expect("integers can be encoded");
             (end, erased) = (tombstone.end, erased + tombstone.size());
         }
         let offsets = tombstones[0].start.messages..end.messages;

@@ -50,7 +50,7 @@ impl Cluster {
         if 2 * offsets_ms.len() <= members {
             return;
         }
-        let mut sorted: SmallVec<[i64; 8]> = offsets_ms.values().copied().collect();
+        let mut sorted: SmallVec<i64, 8> = offsets_ms.values().copied().collect();
         sorted.sort_unstable();
         let (lower, upper) = (sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
         // Two clocks that disagree prove nothing, so the date stays as it is between them.

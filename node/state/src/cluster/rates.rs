@@ -20,7 +20,7 @@ impl Cluster {
         let milli = |rate: u64| rate.saturating_mul(1_000);
         let limit = milli(self.settings.quota(key, Resource::PublishRate)?);
         let others = self.reported_rates(key).filter(|(other, _)| *other != node);
-        let others: SmallVec<[u64; 8]> = others.map(|(_, rate)| milli(rate)).collect();
+        let others: SmallVec<u64, 8> = others.map(|(_, rate)| milli(rate)).collect();
         let total = |level: u64| others.iter().fold(level, |sum, rate| sum.saturating_add(level.min(*rate)));
         Some(if others.is_empty() { limit } else { water_level(limit, limit, total) })
     }

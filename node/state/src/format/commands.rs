@@ -4,6 +4,7 @@
 //! preceded by [`WITH_FIELDS`] and followed by them.
 
 use serde::{Deserialize, Serialize};
+use util::wire::{self, Malformed};
 
 use super::fields::{Extensible, FIELDS_LEVEL, FieldError, Fields, take_fields};
 use super::pack::PackError;
@@ -101,7 +102,7 @@ impl Command {
             *bytes = &bytes[1..];
         }
         let Some(&kind) = bytes.first() else {
-            return Err(postcard::Error::DeserializeUnexpectedEnd.into());
+            return Err(Malformed::Truncated.into());
         };
         let unknown = PackError::UnknownCommand(kind.into());
         match Self::take_body(bytes)? {
@@ -130,10 +131,10 @@ impl Command {
 
 pub(super) fn put<T: Serialize + ?Sized>(to: &mut Vec<u8>, value: &T) {
     // Appending to a `Vec` does not fail, and every value has a known length.
-    postcard::to_io(value, to).expect("a command is encodable");
+    wire::append(to, value).expect("a command is encodable");
 }
 
-pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> postcard::Result<T> {
+pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Malformed> {
     let (value, rest) = postcard::take_from_bytes(bytes)?;
     *bytes = rest;
     Ok(value)
@@ -142,13 +143,14 @@ pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> postcard::Re
 /// The encoding of a member that is written `NAME as raw`.
 pub(super) mod raw {
     use bytes::Bytes;
+    use util::wire::Malformed;
 
     pub(crate) fn put(to: &mut Vec<u8>, value: &Bytes) {
         super::put(to, &value.len());
         to.extend_from_slice(value);
     }
 
-    pub(crate) fn take(bytes: &mut &[u8]) -> postcard::Result<Bytes> {
+    pub(crate) fn take(bytes: &mut &[u8]) -> Result<Bytes, Malformed> {
         super::take(bytes).map(Bytes::copy_from_slice)
     }
 }
@@ -158,16 +160,19 @@ pub(super) mod shared {
     use std::sync::Arc;
 
     use serde::Deserialize;
+    use util::wire::Malformed;
 
     pub(in crate::format) use super::put;
 
-    pub(crate) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> postcard::Result<Arc<T>> {
+    pub(crate) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<Arc<T>, Malformed> {
         super::take(bytes).map(Arc::new)
     }
 }
 
 /// The encoding of the command within [`Command::Authorized`].
 pub(super) mod nested {
+    use util::wire::Malformed;
+
     use super::WITH_FIELDS;
     use crate::Command;
 
@@ -177,8 +182,8 @@ pub(super) mod nested {
         to.extend_from_slice(&command.encode());
     }
 
-    pub(crate) fn take(bytes: &mut &[u8]) -> postcard::Result<Box<Command>> {
-        let invalid = postcard::Error::DeserializeBadEnum;
+    pub(crate) fn take(bytes: &mut &[u8]) -> Result<Box<Command>, Malformed> {
+        let invalid = Malformed::Value;
         // Checked before decoding, so that damaged bytes cannot exhaust the stack.
         if matches!(bytes, [AUTHORIZED, ..] | [WITH_FIELDS, AUTHORIZED, ..]) {
             return Err(invalid);
@@ -221,7 +226,7 @@ macro_rules! commands {
 
             /// `None`: the table has no such kind.
             #[deny(unreachable_patterns, reason = "a kind is used once")]
-            pub(super) fn take_body(bytes: &mut &[u8]) -> postcard::Result<Option<Self>> {
+            pub(super) fn take_body(bytes: &mut &[u8]) -> Result<Option<Self>, util::wire::Malformed> {
                 match *bytes {
                     $([$($kind),+, rest @ ..] => {
                         *bytes = rest;

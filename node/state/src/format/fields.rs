@@ -76,7 +76,7 @@ impl Fields {
 
     pub(crate) fn push(&mut self, number: u32, value: &impl Serialize) {
         debug_assert!(number > self.0.last().map_or(0, |(last, _)| *last), "field numbers ascend from 1");
-        self.0.push((number, postcard::to_stdvec(value).expect("a field is encodable")));
+        self.0.push((number, postcard::to_vec(value).expect("a field is encodable")));
     }
 }
 

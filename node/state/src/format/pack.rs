@@ -1,6 +1,7 @@
 //! Encoding of packs, as the log stores them and nodes exchange them.
 
 use serde::{Deserialize, Serialize};
+use util::wire::Malformed;
 
 use super::commands::put;
 use super::fields::FieldError;
@@ -22,7 +23,7 @@ pub enum PackError {
     #[error(transparent)]
     Unreleased(#[from] UnreleasedLevel),
     #[error("the pack is corrupt: {0}")]
-    Damaged(#[from] postcard::Error),
+    Damaged(#[from] Malformed),
     #[error("the pack is corrupt: {0} trailing bytes")]
     TrailingBytes(usize),
     #[error("the pack is corrupt: nested multipart command")]
@@ -67,11 +68,11 @@ impl Pack {
     /// The bytes are damaged, of a newer format, or have a command that this build does not know. A node must
     /// stop then: skipping the command would let its state diverge.
     pub fn decode(bytes: &[u8]) -> Result<Self, PackError> {
-        let (version, rest) = bytes.split_first().ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+        let (version, rest) = bytes.split_first().ok_or(Malformed::Truncated)?;
         if *version != VERSION {
             return Err(PackError::Version(*version));
         }
-        let (header, mut rest): (Header, _) = postcard::take_from_bytes(rest)?;
+        let (header, mut rest): (Header, _) = postcard::take_from_bytes(rest).map_err(Malformed::from)?;
         // A command takes at least a byte: a damaged count must not reserve more than that.
         let mut commands = Vec::with_capacity((header.commands as usize).min(rest.len()).min(512));
         for _ in 0..header.commands {

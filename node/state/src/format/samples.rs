@@ -288,7 +288,7 @@ fn settings() -> Samples {
     let subscriptions = Arc::from(["chat/${group}".parse().expect("a subscription")]);
     let quotas = |first: u8| {
         let limits: [Option<u64>; 6] = std::array::from_fn(|at| Some(u64::from(first) + at as u64));
-        postcard::from_bytes::<Quotas>(&postcard::to_stdvec(&limits).expect("encodable")).expect("six limits")
+        postcard::from_bytes::<Quotas>(&postcard::to_vec(&limits).expect("encodable")).expect("six limits")
     };
     let config = TenantConfig { quotas: quotas(10), user_quotas: quotas(20) };
     let changes = [

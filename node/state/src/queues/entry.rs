@@ -23,7 +23,7 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extra {
     /// Subscription identifiers.
-    pub ids: SmallVec<[u32; 4]>,
+    pub ids: SmallVec<u32, 4>,
     /// The shared subscription (whole filter) that it came through.
     pub group: Option<Arc<str>>,
     /// How many members of it refused the message.
@@ -50,7 +50,7 @@ impl Entry {
         queued_message: Arc<QueuedMessage>,
         qos: QoS,
         retain: bool,
-        ids: SmallVec<[u32; 4]>,
+        ids: SmallVec<u32, 4>,
     ) -> Self {
         Self::with(queued_message, qos, retain, Extra { ids, ..Extra::default() })
     }

@@ -73,8 +73,8 @@ impl From<Entry> for Parts {
         match entry {
             Entry::Sessions(sessions) => Self { sessions, ..Self::default() },
             Entry::Groups(groups) => Self { groups, ..Self::default() },
-            Entry::Node(epoch_id) => Self { epochs: EpochIds::from_slice(&[epoch_id]), ..Self::default() },
-            Entry::Nodes(epochs) => Self { epochs: EpochIds::from_slice(&epochs), ..Self::default() },
+            Entry::Node(epoch_id) => Self { epochs: EpochIds::from([epoch_id]), ..Self::default() },
+            Entry::Nodes(epochs) => Self { epochs: EpochIds::from(&epochs[..]), ..Self::default() },
             Entry::Mixed(parts) => *parts,
         }
     }
@@ -262,7 +262,7 @@ impl TopicIndex {
 
 /// Who gets the messages on a topic.
 pub(crate) struct Matches<'a> {
-    entries: SmallVec<[(&'a ArcStr, &'a Entry); 8]>,
+    entries: SmallVec<(&'a ArcStr, &'a Entry), 8>,
     /// How much was searched, as [`Index::matches`] counts it.
     pub steps: usize,
 }
@@ -311,9 +311,9 @@ impl<'a> Matches<'a> {
     }
 
     /// The streams and work queues that match, each once and sorted.
-    pub(crate) fn sinks(&self) -> SmallVec<[Sink; 2]> {
+    pub(crate) fn sinks(&self) -> SmallVec<Sink, 2> {
         let of_entries = self.entries().flat_map(|entry| entry.sinks());
-        let mut sinks: SmallVec<[Sink; 2]> = of_entries.cloned().collect();
+        let mut sinks: SmallVec<Sink, 2> = of_entries.cloned().collect();
         sinks.sort_unstable();
         sinks.dedup();
         sinks

@@ -9,7 +9,7 @@ use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cow::CowMap;
 
 /// Epochs of nodes, in ascending order.
-pub(crate) type EpochIds = SmallVec<[EpochId; 4]>;
+pub(crate) type EpochIds = SmallVec<EpochId, 4>;
 
 /// False if it was there.
 pub(crate) fn add(epochs: &mut EpochIds, epoch_id: EpochId) -> bool {
@@ -49,7 +49,7 @@ impl Routes {
             Some(epochs) => !epochs.contains(&epoch_id) && add(Arc::make_mut(epochs), epoch_id),
             None => {
                 let alone = self.alone.entry(epoch_id);
-                let alone = alone.or_insert_with(|| Arc::new(SmallVec::from_slice(&[epoch_id])));
+                let alone = alone.or_insert_with(|| Arc::new(SmallVec::from([epoch_id])));
                 self.table.insert(filter.into(), Arc::clone(alone));
                 true
             }

@@ -220,7 +220,7 @@ pub(crate) struct Hit<'a> {
     /// The highest granted; the QoS of the message may be lower.
     pub qos: QoS,
     pub retain_as_published: bool,
-    pub ids: SmallVec<[u32; 4]>,
+    pub ids: SmallVec<u32, 4>,
 }
 
 impl Hit<'_> {

@@ -89,7 +89,7 @@ impl Logins {
         if user.is_empty() || user.contains(END) || device.contains(END) {
             return;
         }
-        if let Ok(encoded) = postcard::to_stdvec(login) {
+        if let Ok(encoded) = postcard::to_vec(login) {
             let key = key(user, connected, device, client);
             self.bytes += heap::block(key.len()) + heap::block(encoded.len());
             self.by_user.insert(key.into());
@@ -105,7 +105,7 @@ impl Logins {
         {
             return false;
         }
-        let (Some(stored), Ok(encoded)) = (self.all.get_mut(client), postcard::to_stdvec(login)) else {
+        let (Some(stored), Ok(encoded)) = (self.all.get_mut(client), postcard::to_vec(login)) else {
             return false;
         };
         self.bytes = self.bytes - heap::block(stored.len()) + heap::block(encoded.len());

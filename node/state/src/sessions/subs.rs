@@ -187,7 +187,7 @@ mod tests {
                 prop_assert!(subs.range(bounds).eq(model.range::<str, _>(bounds)));
                 let loaded = Subs::from_sorted(model.clone().into_iter().collect());
                 prop_assert_eq!((subs.heap_bytes(), subs.sizes()), (loaded.heap_bytes(), loaded.sizes()));
-                prop_assert_eq!(postcard::to_stdvec(&subs), postcard::to_stdvec(&model));
+                prop_assert_eq!(postcard::to_vec(&subs), postcard::to_vec(&model));
             }
         }
     }

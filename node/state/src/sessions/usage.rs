@@ -42,7 +42,7 @@ struct Counters {
     subscriptions: u64,
     charged_bytes: u64,
     /// Sorted. What a node holds stops counting when it is declared down, long before its claims are swept.
-    by_epoch: SmallVec<[OfEpoch; 1]>,
+    by_epoch: SmallVec<OfEpoch, 1>,
 }
 
 impl Counters {

@@ -71,7 +71,7 @@ impl FrozenUsage {
         for (name, is_group, queue) in
             frozen.queues().filter(|(.., queue)| queue.len() > 0 || queue.cursors().is_some())
         {
-            let keys: SmallVec<[QuotaKey<'_>; 2]> = match is_group {
+            let keys: SmallVec<QuotaKey<'_>, 2> = match is_group {
                 true => members.get(&**name).map(common_keys).unwrap_or_default(),
                 false => QuotaKey::of_client(name, user_of(&frozen.logins, name)).collect(),
             };
@@ -106,7 +106,7 @@ impl FrozenUsage {
 }
 
 /// The user and the tenant that all members of a shared subscription have in common.
-fn common_keys(members: &BTreeSet<Owner>) -> SmallVec<[QuotaKey<'_>; 2]> {
+fn common_keys(members: &BTreeSet<Owner>) -> SmallVec<QuotaKey<'_>, 2> {
     let user = match members.first() {
         Some(Owner::User(user)) if members.len() == 1 => Some(QuotaKey::user(user)),
         _ => None,

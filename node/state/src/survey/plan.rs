@@ -139,7 +139,7 @@ impl Backlog {
             && read.messages < max.messages
             && read.bytes < max.bytes
         {
-            let mut matching = SmallVec::<[usize; 4]>::new();
+            let mut matching = SmallVec::<usize, 4>::new();
             while let Some(&Reverse((next, index))) = heads.peek()
                 && next == offset
             {
@@ -153,7 +153,7 @@ impl Backlog {
                 Err(_) => break,
             }
             // Sorted by `Sub::copy_key`.
-            let (mut copies, mut size) = (SmallVec::<[(u32, Filled); 1]>::new(), Size::default());
+            let (mut copies, mut size) = (SmallVec::<(u32, Filled), 1>::new(), Size::default());
             for index in matching {
                 let Some((filled, its_size, is_wanted)) = ahead[index].0.pop_front() else { continue };
                 size = its_size;

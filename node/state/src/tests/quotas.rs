@@ -329,7 +329,7 @@ fn long_user_names_spread_the_corrections_over_several_reports() {
     let backlogs = |rig: &Rig| users.iter().map(|user| rig.state.user_usage(user).backlog_bytes).sum::<u64>();
     assert_eq!(backlogs(&rig), 8 * KIB);
     while let Some(report) = rig.state.freeze_usage().measure() {
-        assert!(postcard::to_stdvec(&report).expect("encodable").len() <= 128 << 10);
+        assert!(postcard::to_vec(&report).expect("encodable").len() <= 128 << 10);
         assert_eq!(rig.run(1, Command::Usage(report)), Outcome::Ok);
     }
     assert_eq!(backlogs(&rig), 0);

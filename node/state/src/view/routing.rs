@@ -15,7 +15,7 @@ use crate::subscription::Sub;
 use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId, StoredOptions};
 
 /// Few enough that a publish moves them cheaply.
-pub type NodeIds = SmallVec<[NodeId; 4]>;
+pub type NodeIds = SmallVec<NodeId, 4>;
 
 /// Who has to take part in a publish.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ pub struct SharedMatch {
     /// The whole filter, `$share/group/…`.
     pub filter: Arc<str>,
     /// Live nodes with a connected member, each once, and how many they have.
-    pub nodes: SmallVec<[(NodeId, u32); 8]>,
+    pub nodes: SmallVec<(NodeId, u32), 8>,
 }
 
 /// A persistent session that a publish reaches.
@@ -81,7 +81,7 @@ pub struct OfflineRecipient {
 pub struct Recipients {
     pub sessions: Vec<ReachedSession>,
     /// Nodes with clean subscribers.
-    pub nodes: SmallVec<[NodeId; 8]>,
+    pub nodes: SmallVec<NodeId, 8>,
     /// Whole filters of shared subscriptions.
     pub shared: Vec<Arc<str>>,
     /// Streams and work queues.
@@ -282,7 +282,7 @@ impl<'a> RoutingView<'a> {
         client: &str,
         topic: &str,
         share: Option<&str>,
-    ) -> SmallVec<[StoredOptions; 4]> {
+    ) -> SmallVec<StoredOptions, 4> {
         if let Some(full) = share {
             let member = self.sessions.session(client).and_then(|session| session.subs().get(full));
             return member.map(|sub| sub.options).into_iter().collect();
@@ -293,7 +293,7 @@ impl<'a> RoutingView<'a> {
     }
 
     /// Live nodes with a clean subscriber of exactly this filter, shared ones included.
-    pub fn route_nodes(self, filter: &str) -> SmallVec<[NodeId; 8]> {
+    pub fn route_nodes(self, filter: &str) -> SmallVec<NodeId, 8> {
         let epochs = self.routing.routes.get(filter).into_iter().flatten();
         epochs.filter_map(|l| self.cluster.nodes.up(*l)).map(|(node, _)| node).collect()
     }

@@ -89,7 +89,7 @@ impl Replica for Ticks {
 
 impl SnapshotView for State {
     fn write(&self, to: &mut (dyn io::Write + Send)) -> io::Result<()> {
-        to.write_all(&postcard::to_stdvec(self).map_err(io::Error::other)?)
+        to.write_all(&postcard::to_vec(self).map_err(io::Error::other)?)
     }
 }
 

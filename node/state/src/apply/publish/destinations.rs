@@ -51,7 +51,7 @@ impl<'index, 'message> Destinations<'index, 'message> {
 /// The streams and work queues whose filters match a message.
 pub(super) struct MatchedSinks<'a> {
     /// Sorted, each once.
-    all: SmallVec<[Sink; 2]>,
+    all: SmallVec<Sink, 2>,
     publisher: &'a str,
     skipped: &'a [Arc<str>],
     candidate: Candidate<'a>,

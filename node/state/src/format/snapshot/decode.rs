@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use serde::Deserialize;
+use util::wire::Malformed;
 
 use super::items::{Item, kind};
 use super::records::Record;
@@ -146,8 +147,8 @@ impl<'a> Input<'a> {
 /// Stands in for an item that is made of built-in types. It needs a type of its own once it gains a field.
 pub(crate) struct PlainItem;
 
-pub(crate) fn corrupt(error: postcard::Error) -> io::Error {
-    damaged(&format!("corrupt snapshot record: {error}"))
+pub(crate) fn corrupt(error: impl Into<Malformed>) -> io::Error {
+    damaged(&format!("corrupt snapshot record: {}", error.into()))
 }
 
 fn invalid_field(error: FieldError) -> io::Error {

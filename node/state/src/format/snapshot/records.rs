@@ -1,8 +1,11 @@
 //! Records: `kind (u8), length (u32), CRC32C (u32) of kind, length and body, body`, little endian. The body is a run of
 //! items of that kind.
 
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
 
+use postcard::SerializerError;
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
 use super::damaged;
@@ -53,12 +56,20 @@ pub(super) struct Records<'a> {
 /// Passes what is written to a function.
 struct Sink<F>(F);
 
-impl<F: FnMut(&[u8]) -> io::Result<()>> Write for Sink<F> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0(bytes).map(|()| bytes.len())
+impl<F: FnMut(&[u8]) -> io::Result<()>> Flavor for Sink<F> {
+    type Output = ();
+    type PushError = io::Error;
+    type FinalizeError = Infallible;
+
+    fn try_extend(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0(bytes)
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    fn try_push(&mut self, byte: u8) -> io::Result<()> {
+        self.0(&[byte])
+    }
+
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -68,14 +79,14 @@ fn serialize(
     fields: Option<&Fields>,
     to: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    // postcard discards the writer's error.
-    let mut failure = None;
-    let sink = Sink(|bytes: &[u8]| to(bytes).map_err(|error| failure.insert(error).kind().into()));
-    let result = postcard::to_io(item, sink).and_then(|sink| match fields {
-        Some(fields) => postcard::to_io(fields, sink).map(drop),
+    let result = postcard::serialize_with_flavor(item, Sink(&mut *to)).and_then(|()| match fields {
+        Some(fields) => postcard::serialize_with_flavor(fields, Sink(to)),
         None => Ok(()),
     });
-    result.map_err(|error| failure.unwrap_or_else(|| io::Error::other(error)))
+    result.map_err(|error| match error {
+        SerializerError::PushError(error) => error,
+        error => io::Error::other(error),
+    })
 }
 
 impl<'a> Records<'a> {

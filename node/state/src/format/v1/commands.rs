@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
+use util::wire::Malformed;
 
 use crate::format::commands::{put, take as take_value};
 use crate::{
@@ -29,7 +30,7 @@ const DECLARE_STREAM_WITH: &[u8] = &[40, 4];
 const DECLARE_QUEUE_WITH: &[u8] = &[41, 7];
 const REPORT_JOBS: &[u8] = &[41, 8];
 
-type Decoder = fn(&mut &[u8]) -> postcard::Result<Command>;
+type Decoder = fn(&mut &[u8]) -> Result<Command, Malformed>;
 
 pub(in crate::format) const DECODERS: [(&[u8], Decoder); 13] = [
     (LOG_IN, |bytes| Ok(take_value::<LogIn>(bytes)?.into_command(None))),
@@ -91,7 +92,7 @@ pub(in crate::format) const DECODERS: [(&[u8], Decoder); 13] = [
 ];
 
 /// Decodes the command at the start of `bytes`, and advances past it. `None`: it is none of these kinds.
-pub(in crate::format) fn take(bytes: &mut &[u8]) -> postcard::Result<Option<Command>> {
+pub(in crate::format) fn take(bytes: &mut &[u8]) -> Result<Option<Command>, Malformed> {
     for (kind, decode) in DECODERS {
         if let Some(body) = bytes.strip_prefix(kind) {
             *bytes = body;

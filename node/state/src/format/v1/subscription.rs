@@ -88,7 +88,7 @@ mod tests {
             assert_eq!(options.flags.is_queue_alias(), packed & 0x08 != 0);
             assert_eq!(options.flags.maker(), makers[usize::from((packed >> 4) & 3)]);
             assert_eq!(options.flags.is_suspended(), packed & 0x80 != 0);
-            assert_eq!(postcard::to_stdvec(&options).expect("encodable"), bytes);
+            assert_eq!(postcard::to_vec(&options).expect("encodable"), bytes);
         }
     }
 }

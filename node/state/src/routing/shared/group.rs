@@ -150,11 +150,11 @@ impl Group {
 
     /// Nodes with connected members, and how many they have. Clean members count as their node reported them,
     /// persistent ones only if they do not queue a message published at `qos`.
-    pub(crate) fn online_nodes(&self, cluster_nodes: &Nodes, qos: QoS) -> SmallVec<[(NodeId, u32); 8]> {
+    pub(crate) fn online_nodes(&self, cluster_nodes: &Nodes, qos: QoS) -> SmallVec<(NodeId, u32), 8> {
         let clean = self.epochs();
         let persistent = self.members().iter().filter(|m| m.sub.options.qos.min(qos) == QoS::AtMostOnce);
         let persistent = persistent.filter_map(|m| Some((m.owner?, 1)));
-        let mut nodes: SmallVec<[(NodeId, u32); 8]> = SmallVec::new();
+        let mut nodes: SmallVec<(NodeId, u32), 8> = SmallVec::new();
         for (epoch_id, members) in clean.chain(persistent) {
             let Some((node, _)) = cluster_nodes.up(epoch_id) else { continue };
             match nodes.iter_mut().find(|(n, _)| *n == node) {

@@ -303,10 +303,10 @@ pub struct SharedView<'a> {
 impl SharedView<'_> {
     /// Nodes with connected members of a shared subscription that could take a message of `qos`
     /// without the log, by id.
-    pub fn nodes(self, filter: &str, qos: QoS) -> SmallVec<[NodeId; 8]> {
+    pub fn nodes(self, filter: &str, qos: QoS) -> SmallVec<NodeId, 8> {
         let found =
             self.routing.index.group(filter).map(|group| group.online_nodes(&self.cluster.nodes, qos));
-        let mut nodes: SmallVec<[NodeId; 8]> = found.into_iter().flatten().map(|(node, _)| node).collect();
+        let mut nodes: SmallVec<NodeId, 8> = found.into_iter().flatten().map(|(node, _)| node).collect();
         nodes.sort_unstable();
         nodes
     }
