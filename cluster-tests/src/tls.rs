@@ -52,7 +52,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         Authority(CertifiedIssuer::self_signed(params, key).expect("a certificate"))
     }
 
@@ -85,7 +85,7 @@ impl Authority {
         static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
         params.serial_number = Some(serial.into());
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let cert = params.signed_by(&key, &self.0).expect("a certificate");
         Issued { cert: cert.pem(), key: key.serialize_pem(), serial }
     }
@@ -166,4 +166,9 @@ pub fn install(dir: &Path) {
 pub fn write(dir: &Path, issued: &Issued) {
     fs::write(dir.join(CERT_FILE), &issued.cert).expect("written");
     fs::write(dir.join(KEY_FILE), &issued.key).expect("written");
+}
+
+/// P-256, like the keys of `rookery tls`: the benchmarks measure handshakes with it.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }

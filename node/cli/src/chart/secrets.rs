@@ -3,6 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rcgen::{CertificateParams, CertifiedKey, KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::{Map, Value, json};
 
 use super::kubernetes::Kubernetes;
@@ -23,8 +24,7 @@ pub(super) async fn create(
         secrets.push((name, "Opaque", data));
     }
     if let Some(name) = certificate {
-        // rcgen's default validity never ends in practice, which suits a certificate that nothing renews.
-        let made = rcgen::generate_simple_self_signed(dns_names)
+        let made = self_signed(dns_names)
             .map_err(|error| Failure::new(Exit::Error, format!("cannot generate a certificate: {error}")))?;
         let (public, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         secrets.push((
@@ -43,10 +43,28 @@ pub(super) async fn create(
     Ok(())
 }
 
+/// rcgen's default validity never ends in practice, which suits a certificate that nothing renews.
+fn self_signed(dns_names: Vec<String>) -> Result<CertifiedKey<KeyPair>, rcgen::Error> {
+    let signing_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let cert = CertificateParams::new(dns_names)?.self_signed(&signing_key)?;
+    Ok(CertifiedKey { cert, signing_key })
+}
+
 /// 48 alphanumeric characters, like those that the chart generates.
 fn random() -> Result<String, Failure> {
     let mut bytes = [0; 36];
     aws_lc_rs::rand::fill(&mut bytes)
         .map_err(|_| Failure::new(Exit::Error, "the system random number generator is unavailable"))?;
     Ok(STANDARD.encode(bytes).replace('+', "A").replace('/', "B"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_has_a_p256_key() {
+        let made = self_signed(vec!["rookery.example".to_owned()]).unwrap();
+        assert_eq!(made.signing_key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
 }

@@ -79,7 +79,11 @@ pub fn is_due(certificate: &X509Certificate<'_>) -> bool {
 }
 
 pub fn new_key(rsa: Option<RsaKeySize>) -> Result<KeyPair, Failure> {
-    Ok(rsa.map_or_else(KeyPair::generate, |size| KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size))?)
+    Ok(match rsa {
+        Some(size) => KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size)?,
+        // Not rcgen's default, P-384: it makes handshakes slower, and many devices lack it.
+        None => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    })
 }
 
 fn check_validity(validity: Duration) -> Result<(), Failure> {
