@@ -374,3 +374,37 @@ fn little_is_encrypted_ahead_of_the_socket_without_spare_memory() {
         assert!((record_bytes..record_bytes + 100).contains(&longest), "{longest}");
     }
 }
+
+#[test]
+fn the_group_that_the_client_prefers_is_used_without_a_retry_and_resumes() {
+    use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    use rustls::HandshakeKind::{Full, Resumed};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let (acceptor, certificate) = acceptor(dir.path(), RECORD_BYTES);
+    let mut roots = RootCertStore::empty();
+    roots.add(certificate).expect("a root");
+    let trusting = |kx_groups: &[_], version| {
+        let provider =
+            rustls::crypto::CryptoProvider { kx_groups: kx_groups.to_vec(), ..aws_lc_rs::default_provider() };
+        let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[version]);
+        Arc::new(builder.expect("a version").with_root_certificates(roots.clone()).with_no_client_auth())
+    };
+    let running = start_with(Kind::Tcp, Limits::default(), 1, Some(acceptor));
+    let mut server = Encrypted { running, trust: trusting(&[X25519], &rustls::version::TLS13) };
+    for (groups, version) in [
+        (&[X25519, SECP256R1, SECP384R1][..], &rustls::version::TLS13),
+        (&[X25519, SECP256R1, SECP384R1], &rustls::version::TLS12),
+        (&[SECP256R1, SECP384R1, X25519], &rustls::version::TLS13),
+        (&[X25519, X25519MLKEM768], &rustls::version::TLS13),
+        (&[X25519MLKEM768, X25519, SECP384R1], &rustls::version::TLS13),
+        (&[SECP384R1, X25519], &rustls::version::TLS13),
+        (&[SECP384R1], &rustls::version::TLS12),
+    ] {
+        server.trust = trusting(groups, version);
+        let tls = server.connect(&v5("first")).conn;
+        let group = tls.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!((group, tls.handshake_kind()), (Some(groups[0].name()), Some(Full)), "{groups:?}");
+        assert_eq!(server.connect(&v5("again")).conn.handshake_kind(), Some(Resumed), "{groups:?}");
+    }
+}

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
-use rustls::crypto::aws_lc_rs;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{self, kx_group};
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -14,7 +15,7 @@ use util::env;
 use super::files::Written;
 use super::inventory::{Inventory, Role, Validity};
 use super::rejected::NamingVerifier;
-use super::session::{Session, fragment_size};
+use super::session::{Configs, Session, fragment_size};
 use super::summary::CertificateSummary;
 use super::tickets::{TicketPolicy, Ticketer};
 use super::{HandshakeLog, TicketKeys, TlsFileError, TlsFiles};
@@ -39,6 +40,8 @@ pub struct Acceptor {
 #[derive(Debug)]
 struct Settings {
     config: Arc<ServerConfig>,
+    /// See [`Configs::fast_groups`].
+    fast_groups: Arc<ServerConfig>,
     /// `None`: sessions are not resumed.
     tickets: Option<Arc<TicketPolicy>>,
     chain: Vec<CertificateDer<'static>>,
@@ -46,6 +49,15 @@ struct Settings {
     renewed_at_ms: u64,
     summary: CertificateSummary,
     inventory: Inventory,
+}
+
+impl Settings {
+    fn config_at(&self, clock: fn() -> u64) -> Arc<ServerConfig> {
+        let Some(policy) = &self.tickets else { return self.config.clone() };
+        let mut config = ServerConfig::clone(&self.config);
+        config.ticketer = Arc::new(Ticketer::new(policy.clone(), clock));
+        Arc::new(config)
+    }
 }
 
 /// Files that are valid, and not in use yet.
@@ -158,10 +170,7 @@ impl Acceptor {
     /// As [`Self::config`], with the clock by which tickets are judged.
     pub(crate) fn config_at(&self, clock: fn() -> u64) -> Arc<ServerConfig> {
         let settings = self.settings.read().clone();
-        let Some(policy) = &settings.tickets else { return settings.config.clone() };
-        let mut config = ServerConfig::clone(&settings.config);
-        config.ticketer = Arc::new(Ticketer::new(policy.clone(), clock));
-        Arc::new(config)
+        settings.config_at(clock)
     }
 
     /// When the first of the certificates that clients are sent expires, Unix time in seconds.
@@ -180,7 +189,9 @@ impl Acceptor {
 
     /// The cipher state of a new connection.
     pub(crate) fn session(&self) -> Result<Session, rustls::Error> {
-        Session::new(self.config())
+        let settings = self.settings.read().clone();
+        let (all_groups, fast_groups) = (settings.config_at(env::wall_ms), settings.fast_groups.clone());
+        Session::new(Configs { all_groups, fast_groups })
     }
 }
 
@@ -238,35 +249,41 @@ fn build(
     let verifier = files.client_verifier(&provider, &mut inventory)?;
     check_validity(files, &inventory, previous)?;
     let unusable = |error: rustls::Error| files.error("bind", format!("cannot configure TLS: {error}"));
-    let builder = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?;
-    let keys = ServerKeys([certified].into_iter().chain(rsa).map(Arc::new).collect());
+    let keys = Arc::new(ServerKeys([certified].into_iter().chain(rsa).map(Arc::new).collect()));
     let chain: Vec<_> = keys.0.iter().flat_map(|key| key.cert.clone()).collect();
-    let builder = match verifier.clone() {
-        Some(verifier) => builder.with_client_cert_verifier(Arc::new(NamingVerifier(verifier))),
-        None => builder.with_no_client_auth(),
+    let is_resumable = verifier.is_none() || files.mtls_resumption;
+    let configure = |provider| {
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(unusable)?;
+        let builder = match verifier.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(Arc::new(NamingVerifier(verifier))),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(keys.clone());
+        // A client that offers only other protocols is refused. One that offers none is accepted.
+        config.alpn_protocols = vec![match kind {
+            Kind::Tcp => b"mqtt".to_vec(),
+            Kind::WebSocket => b"http/1.1".to_vec(),
+        }];
+        config.max_fragment_size = Some(fragment_size(files.record_max_bytes));
+        // Sessions are resumed by tickets, which the clients keep, or not at all.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        if !is_resumable {
+            config.send_tls13_tickets = 0;
+        }
+        Ok(Arc::new(config))
     };
-    let mut config = builder.with_cert_resolver(Arc::new(keys));
-    // A client that offers only other protocols is refused. One that offers none is accepted.
-    config.alpn_protocols = vec![match kind {
-        Kind::Tcp => b"mqtt".to_vec(),
-        Kind::WebSocket => b"http/1.1".to_vec(),
-    }];
-    config.max_fragment_size = Some(fragment_size(files.record_max_bytes));
-    // Sessions are resumed by tickets, which the clients keep, or not at all.
-    config.session_storage = Arc::new(NoServerSessionStorage {});
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    let fast_groups = configure(Arc::new(CryptoProvider { kx_groups, ..CryptoProvider::clone(&provider) }))?;
+    let config = configure(provider)?;
     // A resumed handshake has no server certificate, so sessions from before a renewal are not resumed.
     let renewed_at_ms = match previous {
         Some(previous) if previous.chain == chain => previous.renewed_at_ms,
         Some(_) => env::wall_ms(),
         None => 0,
     };
-    let tickets = if verifier.is_none() || files.mtls_resumption {
-        Some(Arc::new(TicketPolicy::new(ticket_keys.clone(), files.section, verifier, renewed_at_ms)))
-    } else {
-        config.send_tls13_tickets = 0;
-        None
-    };
-    Ok(Settings { config: Arc::new(config), tickets, chain, renewed_at_ms, summary, inventory })
+    let tickets = is_resumable
+        .then(|| Arc::new(TicketPolicy::new(ticket_keys.clone(), files.section, verifier, renewed_at_ms)));
+    Ok(Settings { config, fast_groups, tickets, chain, renewed_at_ms, summary, inventory })
 }

@@ -1,7 +1,9 @@
-//! Reads the server name and the record size limit from a ClientHello. rustls reads that message too, but its unbuffered
-//! connection reports neither.
+//! Reads the server name, the record size limit and the groups from a ClientHello. rustls reads that message too, but its
+//! unbuffered connection reports none of them.
 
 use std::task::Poll;
+
+use rustls::NamedGroup;
 
 /// A longer ClientHello is not examined. Those of small devices have some hundred bytes.
 const HELLO_MAX_BYTES: usize = 16 << 10;
@@ -11,9 +13,10 @@ const CLIENT_HELLO: u8 = 1;
 const HANDSHAKE_HEADER_BYTES: usize = 4;
 const VERSION_AND_RANDOM_BYTES: usize = 2 + 32;
 
-/// Extensions: RFC 6066, sections 3 and 4, and RFC 8449.
+/// Extensions: RFC 6066, sections 3 and 4, RFC 8446, section 4.2.7, and RFC 8449.
 const SERVER_NAME: [u8; 2] = [0, 0];
 const MAX_FRAGMENT_LENGTH: [u8; 2] = [0, 1];
+const SUPPORTED_GROUPS: [u8; 2] = [0, 10];
 const RECORD_SIZE_LIMIT: [u8; 2] = [0, 28];
 
 /// The beginning of a connection.
@@ -43,6 +46,15 @@ pub(super) fn server_name(bytes: &[u8]) -> Option<Box<str>> {
         str::from_utf8(name).ok().map(Box::from)
     };
     if let Poll::Ready(name) = parse(bytes, host_name) { name } else { None }
+}
+
+/// The key exchange groups in a complete ClientHello, in the client's order of preference.
+pub(super) fn groups(bytes: &[u8]) -> Vec<NamedGroup> {
+    let groups = |hello: &[u8]| {
+        let (_, data) = extensions(hello)?.find(|(kind, _)| *kind == SUPPORTED_GROUPS)?;
+        Some(field(data, 2)?.0.as_chunks().0.iter().map(|group| u16::from_be_bytes(*group).into()).collect())
+    };
+    if let Poll::Ready(Some(groups)) = parse(bytes, groups) { groups } else { Vec::new() }
 }
 
 /// Passes the body of the ClientHello to `extract`, once it is complete.

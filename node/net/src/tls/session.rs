@@ -9,7 +9,7 @@ use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, InsufficientSizeError, UnbufferedStatus,
     WriteTraffic,
 };
-use rustls::{Error, HandshakeKind, ServerConfig};
+use rustls::{Error, HandshakeKind, NamedGroup, ServerConfig};
 use session::pool;
 
 use super::RECORD_BYTES;
@@ -19,10 +19,29 @@ use super::hello::{self, Hello};
 /// that a client has reason to send.
 const INCOMPLETE_MAX_BYTES: usize = 64 << 10;
 
+/// A listener's settings for one connection.
+pub(crate) struct Configs {
+    pub all_groups: Arc<ServerConfig>,
+    /// With only X25519 and P-256, for clients that prefer one of them. rustls ranks P-384 above both, whatever the client
+    /// prefers, which costs a HelloRetryRequest and a slower key exchange.
+    pub fast_groups: Arc<ServerConfig>,
+}
+
+impl Configs {
+    /// Whether the first of the client's groups that the listener supports is a fast one.
+    fn prefers_fast_group(&self, offered: &[NamedGroup]) -> bool {
+        let has = |config: &ServerConfig, name| {
+            config.crypto_provider().kx_groups.iter().any(|group| group.name() == name)
+        };
+        let first = offered.iter().find(|name| has(&self.all_groups, **name));
+        first.is_some_and(|name| has(&self.fast_groups, *name))
+    }
+}
+
 pub(crate) struct Session {
     tls: UnbufferedServerConnection,
     /// The listener's settings, until the ClientHello is complete.
-    greeting: Option<Arc<ServerConfig>>,
+    greeting: Option<Configs>,
     /// From the ClientHello, until the transport takes it.
     pub server_name: Option<Box<str>>,
     /// What the client has sent of an incomplete record or handshake message.
@@ -36,10 +55,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub fn new(config: Arc<ServerConfig>) -> Result<Self, Error> {
+    pub fn new(configs: Configs) -> Result<Self, Error> {
         Ok(Self {
-            tls: UnbufferedServerConnection::new(config.clone())?,
-            greeting: Some(config),
+            tls: UnbufferedServerConnection::new(configs.all_groups.clone())?,
+            greeting: Some(configs),
             server_name: None,
             incoming: Vec::new(),
             outgoing: Vec::new(),
@@ -92,15 +111,18 @@ impl Session {
         Ok(())
     }
 
-    /// Returns whether the ClientHello, with which `bytes` begin, is complete. A client that accepts only small records
-    /// gets settings of its own.
+    /// Returns whether the ClientHello, with which `bytes` begin, is complete. A client that accepts only small records,
+    /// or prefers a fast group, gets settings of its own.
     fn greet(&mut self, bytes: &[u8]) -> Result<bool, Error> {
-        let Some(config) = &self.greeting else { return Ok(true) };
+        let Some(configs) = &self.greeting else { return Ok(true) };
         let Hello::Whole(limit) = hello::read(bytes) else { return Ok(false) };
-        let size = limit.map_or(usize::MAX, fragment_size);
-        if size < config.max_fragment_size.unwrap_or(fragment_size(RECORD_BYTES)) {
-            let mut config = ServerConfig::clone(config);
-            config.max_fragment_size = Some(size);
+        let usual = &configs.all_groups;
+        let usual_size = usual.max_fragment_size.unwrap_or(fragment_size(RECORD_BYTES));
+        let size = limit.map_or(usual_size, fragment_size).min(usual_size);
+        let is_fast = configs.prefers_fast_group(&hello::groups(bytes));
+        if is_fast || size < usual_size {
+            let mut config = ServerConfig::clone(if is_fast { &configs.fast_groups } else { usual });
+            (config.max_fragment_size, config.ticketer) = (Some(size), usual.ticketer.clone());
             self.tls = UnbufferedServerConnection::new(Arc::new(config))?;
         }
         (self.greeting, self.server_name) = (None, hello::server_name(bytes));
@@ -252,7 +274,9 @@ mod tests {
             .with_no_client_auth();
         let name = "broker".try_into().expect("a name");
         let mut client = ClientConnection::new(Arc::new(trust), name).expect("a client");
-        let mut session = Session::new(Arc::new(server)).expect("a server");
+        let server = Arc::new(server);
+        let configs = Configs { all_groups: server.clone(), fast_groups: server };
+        let mut session = Session::new(configs).expect("a server");
         while client.is_handshaking() || session.is_shaking_hands() {
             session.receive(&mut sent(&mut client), &mut Vec::new()).expect("a handshake");
             take(&mut client, &mut session);
