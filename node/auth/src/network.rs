@@ -47,11 +47,23 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, Unexpected> {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let network = network.map_err(|_| {
+        let network = network.ok().or_else(|| zero_padded(text)).ok_or_else(|| {
             Unexpected::text("an address or a network such as 10.1.2.3, 10.0.0.0/8 or fd00::/8", text)
         })?;
         Ok(Self(canonical(network.trunc())))
     }
+}
+
+/// An IPv4 network such as `192.168.001.000/24`, which ipnet rejects and existing configurations may contain. The octets
+/// are decimal.
+fn zero_padded(text: &str) -> Option<IpNet> {
+    let number = |digits: &str| {
+        let is_plain = digits.len() <= 3 && digits.bytes().all(|byte| byte.is_ascii_digit());
+        digits.parse::<u8>().ok().filter(|_| is_plain)
+    };
+    let (address, bits) = text.split_once('/')?;
+    let octets: [u8; 4] = address.split('.').map(number).collect::<Option<Vec<_>>>()?.try_into().ok()?;
+    Ipv4Net::new(octets.into(), number(bits)?).ok().map(IpNet::V4)
 }
 
 fn canonical(network: IpNet) -> IpNet {
@@ -89,6 +101,8 @@ mod tests {
             ("10.1.2.3", "10.1.2.3", "10.1.2.4"),
             ("10.1.2.3/8", "10.255.0.0", "11.0.0.0"),
             ("10.1.2.3/32", "10.1.2.3", "10.1.2.2"),
+            ("010.001.000.000/16", "10.1.9.9", "8.1.9.9"),
+            ("10.0.0.0/08", "10.1.9.9", "11.0.0.0"),
             ("0.0.0.0/0", "255.255.255.255", "::1"),
             ("10.0.0.0/8", "::ffff:10.1.1.1", "::ffff:11.1.1.1"),
             ("::ffff:10.0.0.0/104", "10.9.9.9", "11.0.0.0"),
@@ -103,7 +117,17 @@ mod tests {
         }
         assert_eq!(network("10.1.2.3/8").to_string(), "10.0.0.0/8");
         assert_eq!(network("10.1.2.3/32").to_string(), "10.1.2.3");
-        for wrong in ["", "10.0.0", "10.0.0.0/33", "10.0.0.0/", "host", "::/129", "10.0.0.0/8 "] {
+        for wrong in [
+            "",
+            "10.0.0",
+            "10.0.0.0/33",
+            "10.0.0.0/",
+            "host",
+            "::/129",
+            "10.0.0.0/8 ",
+            "+10.0.0.0/8",
+            "010.0.0/8",
+        ] {
             assert!(wrong.parse::<Network>().is_err_and(|e| e.to_string().contains("10.0.0.0/8")), "{wrong}");
         }
     }

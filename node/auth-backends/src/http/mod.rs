@@ -278,7 +278,7 @@ fn load_header(
 /// A line such as `Authorization: Bearer …`.
 fn parse_header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = std::str::from_utf8(line).ok()?.split_once(':')?;
-    let mut value = HeaderValue::from_str(value.trim()).ok()?;
+    let mut value = HeaderValue::from_bytes(value.trim().as_bytes()).ok()?;
     value.set_sensitive(true);
     Some((name.trim().parse().ok()?, value))
 }

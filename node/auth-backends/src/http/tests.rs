@@ -60,6 +60,12 @@ async fn verdicts() {
     assert_eq!(server.requests(), 4);
 }
 
+#[test]
+fn a_header_value_may_be_utf8() {
+    let (_, value) = parse_header("X-Site: Zürich".as_bytes()).expect("a header");
+    assert_eq!(value.as_bytes(), "Zürich".as_bytes());
+}
+
 #[tokio::test]
 async fn what_the_service_is_sent() {
     let seen: Arc<Lock<Option<(HeaderMap, Value)>>> = Arc::default();
