@@ -18,8 +18,9 @@ pub const FILTER_MAX_BYTES: usize = 1_024;
 pub const FOR_MAX_S: u64 = 86_400;
 /// Always in force, unless the filter names these targets. openraft warns of every heartbeat that a dead peer
 /// misses, which this node reports once. What opentelemetry-otlp warns of, its SDK reports too. fjall logs every
-/// write.
-const ALWAYS: &str = "openraft=error,fjall=warn,lsm_tree=warn,opentelemetry-otlp=error,audit=info";
+/// write, and lsm-tree warns at every start that the cache is too small for filters, which the index does not have.
+const ALWAYS: &str =
+    "openraft=error,fjall=warn,lsm_tree=warn,lsm_tree::tree=error,opentelemetry-otlp=error,audit=info";
 
 /// Applies a filter to the process.
 type Apply = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
