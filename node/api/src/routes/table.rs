@@ -634,7 +634,7 @@ fn api() -> Vec<Route> {
             .for_tenants()
             .named("releaseApplyLock", "Release the lock")
             .fails(&[Conflict, Unsafe, Timeout]),
-        // The document is public, but the answer would tell strangers which release the node runs.
+        // The document is public, but the answer would tell unauthenticated clients which release the node runs.
         get(VIEWER, "/api/v1/openapi.json", openapi::show)
             .at_any_level()
             .named("getOpenApi", "Get the OpenAPI document of this API"),
