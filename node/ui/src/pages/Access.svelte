@@ -27,7 +27,7 @@
 
 <Page title={t.title} lead={shown && t.leads[shown]} {tabs}>
   {#if shown}
-    {@const Shown = all[shown]}
+    {const Shown = $derived(all[shown])}
     <Shown />
   {:else}
     <Panel flush><Empty title={common.needsRole(common.roles.operator)} /></Panel>

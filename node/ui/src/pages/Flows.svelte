@@ -60,7 +60,7 @@
             key={(flow) => flow.name}
           >
             {#snippet row({ name, paused, status }: Info)}
-              {@const state = health(status, paused)}
+              {const state = $derived(health(status, paused))}
               <td class="mono">
                 {#if session.may('operator')}<a href={href(['flows', name])}>{name}</a>{:else}{name}{/if}
               </td>

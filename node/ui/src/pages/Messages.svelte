@@ -34,7 +34,7 @@
     <!-- The topic tree spans all tenants. -->
     {#key topic}<Topic topic={topic ?? '#'} />{/key}
   {:else}
-    <div class="columns" class:chosen={topic !== null}>
+    <div class={['columns', { chosen: topic !== null }]}>
       <div class="tree">
         <Panel title={word ? t.found(word) : t.allTopics}>
           {#snippet aside()}{#if word}<a href={href(['messages'])}>{t.allTopics}</a>{/if}{/snippet}

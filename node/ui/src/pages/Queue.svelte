@@ -66,7 +66,7 @@
 >
   {#snippet actions()}
     {#if queue.value && session.may('operator')}
-      {@const { jobs, dead_letters } = queue.value}
+      {const { jobs, dead_letters } = $derived(queue.value)}
       {#if isDeclared && session.may('admin')}<Button onclick={() => (editing = true)}>
           {shared.edit}…
         </Button>{/if}

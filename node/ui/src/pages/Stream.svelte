@@ -56,7 +56,7 @@
 >
   {#snippet actions()}
     {#if stream.value && session.may('operator')}
-      {@const count = number(stream.value.messages)}
+      {const count = $derived(number(stream.value.messages))}
       {#if session.may('admin')}<Button onclick={() => (editing = true)}>{t.edit}…</Button>{/if}
       <Confirm label={t.purge} title={t.purgeTitle(name)} text={t.purgeText(count)} action={purge} />
       {#if session.may('admin')}

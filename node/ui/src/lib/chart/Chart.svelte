@@ -126,9 +126,9 @@
 <Panel {title} {aside}>
   <ul>
     {#each lines as line, number (number)}
-      {@const value = point?.[line.metric] ?? null}
+      {const value = $derived(point?.[line.metric] ?? null)}
       <li>
-        <span class="mark" class:second={number === 1} bind:this={marks[number]}></span>
+        <span class={['mark', { second: number === 1 }]} bind:this={marks[number]}></span>
         <span class="soft">{line.label}</span>
         <strong>{value === null || point?.complete ? '' : '≥ '}{format(value)}</strong>
       </li>

@@ -35,9 +35,9 @@
         {#if alarms > 0}<Badge tone="bad">{t.alarms(alarms)}</Badge>{/if}
       </Button>
     </div>
-    <nav id="menu" class:expanded aria-label={t.pages}>
+    <nav id="menu" class={{ expanded }} aria-label={t.pages}>
       {#each menu() as { name, parts } (name)}
-        {@const current = (route.parts[0] ?? '') === (parts[0] ?? '')}
+        {const current = $derived((route.parts[0] ?? '') === (parts[0] ?? ''))}
         <a href={href(parts)} onclick={() => (expanded = false)} aria-current={current ? 'page' : undefined}>
           {language.texts[name].title}
           {#if name === 'overview' && alarms > 0}

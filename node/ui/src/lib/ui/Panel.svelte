@@ -20,7 +20,7 @@
       {#if aside}<div class="row">{@render aside()}</div>{/if}
     </header>
   {/if}
-  <div class="body" class:flush>{@render children()}</div>
+  <div class={['body', { flush }]}>{@render children()}</div>
 </section>
 
 <style>

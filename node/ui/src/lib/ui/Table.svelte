@@ -47,14 +47,13 @@
   <!-- A wide table scrolls by itself, also by keyboard. -->
   <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
   <div class="scroll" role="group" aria-label={label} tabindex="0" {@attach detectOverflow}>
-    <table class:cards>
+    <table class={{ cards }}>
       <thead>
         <tr>
           {#each columns as column, at (at)}
             <th
               scope="col"
-              class:number={column.number}
-              class:wide={column.wide}
+              class={{ number: column.number, wide: column.wide }}
               aria-sort={column.sort && column.sort === sorted ? 'descending' : undefined}
             >
               {#if column.sort && onsort}

@@ -17,7 +17,7 @@
 </script>
 
 {#if restricts || isPartial}
-  <div class="impact" class:warn={clients > 0 || isPartial} role="status">
+  <div class={['impact', { warn: clients > 0 || isPartial }]} role="status">
     <strong>{first.hasRules || keepAccess ? t.affected(count) : t.cutOff(count)}</strong>
     <p>{t.firstUser}</p>
     {#if isPartial}<p>{language.texts.common.unanswered(unanswered.join(', '))}</p>{/if}

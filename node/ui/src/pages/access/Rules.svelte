@@ -90,7 +90,7 @@
           {#if rows.length === 0}<Empty title={t.noRules}><p>{t.noRulesHelp}</p></Empty>{/if}
           <ol>
             {#each rows as row, at (row.id)}
-              <li class:wrong={wrong === at + 1}>
+              <li class={{ wrong: wrong === at + 1 }}>
                 <input
                   class="mono"
                   aria-label={t.rule(at + 1)}

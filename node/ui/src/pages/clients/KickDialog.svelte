@@ -44,7 +44,7 @@
     <p>{t.kickText}</p>
     <Whom label={t.whom} {among} bind:kind />
     {#if all.error}<Failure error={all.error} />{/if}
-    <p role="status" class:hidden={!all.value}>
+    <p role="status" class={{ hidden: !all.value }}>
       {#if all.value}{t.kickCount(number(all.value.clients), all.value.more)}{/if}
     </p>
     <label class="row"><input type="checkbox" bind:checked={end} />{t.endToo}</label>

@@ -114,7 +114,7 @@
 </Panel>
 
 {#if leaving}
-  {@const shared = leaving}
+  {const shared = $derived(leaving)}
   <Dialog
     bind:open={() => true, (open) => open || (leaving = undefined)}
     title={t.removeFilter(visible(shared))}

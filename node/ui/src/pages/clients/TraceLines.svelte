@@ -70,7 +70,7 @@
   <div class="lines" role="log" aria-label={t.traceOf} aria-live="off" tabindex="0">
     <!-- The newest is first: nobody has to scroll. -->
     {#each lines.toReversed() as line (line.at)}
-      <p class:bad={line.what === 'denied' || line.what === 'dropped'}>
+      <p class={{ bad: line.what === 'denied' || line.what === 'dropped' }}>
         <time datetime={line.time}>{line.time.slice(11, 23)}</time>
         <span class="node">{line.node}</span>
         <span title={t.ways[line.way]}>

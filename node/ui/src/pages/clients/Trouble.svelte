@@ -45,7 +45,7 @@
       </li>
     {/each}
     {#each found as cause (cause)}
-      <li class:bad={cause === 'dropped'} class:quiet={cause === 'catches_up'}>
+      <li class={{ bad: cause === 'dropped', quiet: cause === 'catches_up' }}>
         <strong>{t.causes[cause].title}</strong>
         <p>{t.causes[cause].text(values)}</p>
         <p>{t.causes[cause].help}</p>

@@ -49,7 +49,7 @@
     {#each facts as fact (fact.name)}
       <div>
         <dt>{fact.name}</dt>
-        <dd class:mono={fact.mono}>{fact.value}</dd>
+        <dd class={{ mono: fact.mono }}>{fact.value}</dd>
       </div>
     {/each}
   </dl>

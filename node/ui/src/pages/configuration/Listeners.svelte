@@ -37,7 +37,7 @@
         key={({ node, name }) => `${node}/${name}`}
       >
         {#snippet row(listener: Listener)}
-          {@const { node, name } = listener}
+          {const { node, name } = $derived(listener)}
           <td>
             {#if session.may('operator')}
               <a href={href(['configuration', 'running'], { node, find: `listeners.${name}.` })}>{name}</a>

@@ -41,7 +41,7 @@
       {/if}
       {#if event.topics.length > 0}<code>{event.topics.map((topic) => short(topic)).join(', ')}</code>{/if}
       {#if kind === 'alarm'}
-        {@const lasted = duration((last_ms - first_ms) / 1000)}
+        {const lasted = $derived(duration((last_ms - first_ms) / 1000))}
         <Badge tone={event.active ? 'bad' : 'good'}>
           {event.active ? t.active(lasted) : t.cleared(lasted)}
         </Badge>

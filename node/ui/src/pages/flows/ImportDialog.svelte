@@ -56,7 +56,7 @@
   {#if changes.error}
     <Failure error={changes.error} />
   {:else if changes.value}
-    {@const { set, unchanged, removed, discarded, reevaluated } = changes.value}
+    {const { set, unchanged, removed, discarded, reevaluated } = $derived(changes.value)}
     <div role="status">
       <p>{t.wouldSet(set.length, unchanged)}</p>
       {#if set.length > 0}<p class="mono">{set.slice(0, 50).join(', ')}</p>{/if}

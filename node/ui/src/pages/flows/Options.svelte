@@ -31,8 +31,8 @@
 
 {#snippet fields(usual: Record<string, string>)}
   {#each Object.entries(usual) as [name, value] (name)}
-    {@const key = system.keys?.[name] ?? name}
-    {@const [label = '', hint = ''] = t.options[key as keyof typeof t.options]}
+    {const key = $derived(system.keys?.[name] ?? name)}
+    {const [label = '', hint = ''] = $derived(t.options[key as keyof typeof t.options])}
     <Field {label} {hint} error={wrong(name)}>
       {#snippet children(field)}
         {#if choices[key]}

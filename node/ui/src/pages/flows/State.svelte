@@ -20,7 +20,7 @@
   {#snippet aside()}<Badge tone={state.tone}>{state.word}</Badge>{/snippet}
   <div class="stack">
     {#if details.status}
-      {@const { status } = details}
+      {const status = $derived(details.status)}
       <p>{t.counts(number(status.received), number(status.matched), number(status.sent))}</p>
       {#each troubles(status) as trouble (trouble)}<p>{trouble}</p>{/each}
       {#if status.dead_letters}

@@ -44,7 +44,7 @@
 </Field>
 {#if url !== ''}
   {#if parts && system}
-    {@const schemes = Object.entries(system.schemes)}
+    {const schemes = $derived(Object.entries(system.schemes))}
     <Input
       label={kind === 'kafka' ? t.servers : t.server}
       {error}

@@ -17,7 +17,7 @@
 {#if traffic && last}
   <Panel title={t.live.lastValue}>
     {#if last.payload.length < last.size}
-      {@const decoded = decode({ ...last, topic })}
+      {const decoded = $derived(decode({ ...last, topic }))}
       <p class="warning">{t.live.truncated(bytes(last.payload.length), bytes(last.size))}</p>
       {#if decoded}
         <Metrics {decoded} />

@@ -22,7 +22,7 @@
   const inUse = $derived(level.retained || level.subscribed || traffic?.last !== undefined);
 </script>
 
-<div class:current>
+<div class={{ current }}>
   {#if level.more && fold}
     <button
       type="button"
@@ -31,7 +31,7 @@
       aria-label={t.below(level.topic)}
       onclick={fold}
     >
-      <svg viewBox="0 0 10 10" class:unfolded aria-hidden="true"><path d="M3 1l4 4-4 4" /></svg>
+      <svg viewBox="0 0 10 10" class={{ unfolded }} aria-hidden="true"><path d="M3 1l4 4-4 4" /></svg>
     </button>
   {:else}
     <span class="fold"></span>

@@ -41,9 +41,9 @@
 
 <MergedLevels stored={levels} live={watcher.children(under)}>
   {#snippet children(levels)}
-    <ul class:inner={under !== undefined}>
+    <ul class={{ inner: under !== undefined }}>
       {#each levels as level (level.topic)}
-        {@const isOpen = unfolded.includes(level.topic)}
+        {const isOpen = $derived(unfolded.includes(level.topic))}
         <li>
           <LevelRow
             {level}

@@ -26,12 +26,12 @@
   <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
   <ul aria-label={t.metrics} tabindex="0">
     {#each metrics as metric, at (at)}
-      {@const details = [
+      {const details = $derived([
         metric.type,
         metric.name && metric.alias && `#${metric.alias}`,
         metric.timestamp !== decoded.timestamp && metric.timestamp,
         short(metric.properties, VALUE_LENGTH_MAX),
-      ]}
+      ])}
       <li>
         <strong class="mono">{short(label(metric), 200)}</strong>
         <span class="mono">{short(metric.value, VALUE_LENGTH_MAX)}</span>

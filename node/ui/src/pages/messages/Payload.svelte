@@ -58,7 +58,7 @@
     <img src="data:{imageType(bytes)};base64,{toBase64(bytes)}" alt={t.image} />
   {:else}
     <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
-    <pre class:hex={format === 'hex'} tabindex="0" aria-label={t.payload} role="region">{text}</pre>
+    <pre class={{ hex: format === 'hex' }} tabindex="0" aria-label={t.payload} role="region">{text}</pre>
   {/if}
   {#if bytes.length > shown}<p class="soft">{t.beginning(size(shown))}</p>{/if}
 {/if}

@@ -30,7 +30,7 @@
 
 <Panel title={t.retainedMessage}>
   {#snippet aside()}
-    {@const found = message.value}
+    {const found = $derived(message.value)}
     {#if found}<Button busy={attempt.busy} onclick={() => remove(found)}>{t.remove}</Button>{/if}
   {/snippet}
   <Undo done={() => message.reload()} />
@@ -38,7 +38,7 @@
   <Loaded of={message}>
     {#snippet children(message)}
       {#if message}
-        {@const expiry = message.expires_in_s}
+        {const expiry = $derived(message.expires_in_s)}
         <StoredMessage {message} facts={expiry === null ? [] : [[t.expires, duration(expiry)]]} />
       {:else}
         <Empty title={t.noRetained} />

@@ -18,7 +18,7 @@
   }
 </script>
 
-<div role="status" class:hidden={cleared.messages.length === 0}>
+<div role="status" class={{ hidden: cleared.messages.length === 0 }}>
   {#if cleared.messages.length > 0}
     <div class="row undo">
       <span>{t.cleared(cleared.messages.length, number(cleared.messages.length))}</span>

@@ -34,8 +34,8 @@
 {/snippet}
 
 {#snippet advice(alarm: Alarm)}
-  {@const help = words(alarm)[1]}
-  {@const causes = alarms.filter(({ code }) => code === alarm.caused_by)}
+  {const help = $derived(words(alarm)[1])}
+  {const causes = $derived(alarms.filter(({ code }) => code === alarm.caused_by))}
   <p><Words text={help.charAt(0).toUpperCase() + help.slice(1)} /></p>
   <p class="row soft details">
     {#each alarmLinks(alarm.code, alarm.subject ?? '', alarm.node ?? undefined) as [label, href] (href)}
@@ -48,7 +48,7 @@
 {/snippet}
 
 <section aria-label={t.alarms}>
-  <ul class:collapses>
+  <ul class={{ collapses }}>
     <!-- Not keyed by the text, whose figures change: that would close an expanded alarm. -->
     {#each shown as alarm, at (`${at} ${alarm.code} ${alarm.node} ${alarm.subject}`)}
       <li class={alarm.severity}>

@@ -51,7 +51,7 @@
 </script>
 
 {#snippet figure(title: string, link: string, { value, detail, warn }: Figure)}
-  <a href={link} target={link.startsWith('#') ? undefined : '_blank'} class:warn>
+  <a href={link} target={link.startsWith('#') ? undefined : '_blank'} class={{ warn }}>
     <span>{title}</span>
     <strong>{value}</strong>
     <small class="soft">{detail}</small>

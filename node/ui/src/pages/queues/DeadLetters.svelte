@@ -111,8 +111,8 @@
 </Panel>
 
 {#if chosen}
-  {@const letter = chosen}
-  {@const route = `${all}/${letter.id}`}
+  {const letter = $derived(chosen)}
+  {const route = $derived(`${all}/${letter.id}`)}
   <Dialog
     bind:open={inspecting}
     title={short(letter.topic, 120)}

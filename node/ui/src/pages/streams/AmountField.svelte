@@ -18,6 +18,7 @@
   // svelte-ignore state_referenced_locally
   const [, initial] = unitOf(value ?? 0, measure);
   let size = $state(initial);
+  // svelte-ignore state_referenced_locally
   let count = $state(value === null ? null : value / initial);
 
   $effect(() => {

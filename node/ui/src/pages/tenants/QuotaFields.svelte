@@ -16,7 +16,7 @@
 <fieldset class="stack">
   <legend>{legend}</legend>
   {#each resources as resource (resource)}
-    {@const label = t.resources[resource]}
+    {const label = $derived(t.resources[resource])}
     {#if isBytes(resource)}
       <AmountField {label} {placeholder} measure="bytes" bind:value={quotas[resource]} />
     {:else}

@@ -22,7 +22,7 @@
     <td>{t.resources[resource]}</td>
     <td class="number"><Used {resource} {of} /></td>
     {#if perUser}
-      {@const quota = perUser[resource]}
+      {const quota = $derived(perUser[resource])}
       <td class="number">{quota === null ? t.unlimited : quantity(resource, quota)}</td>
     {/if}
   {/snippet}
