@@ -23,7 +23,7 @@ export class Rookery {
    * @returns {AsyncGenerator<import('../client/src/reader.js').StreamRecord & { offset: number }>}
    */
   async *readStream(topic, start) {
-    for (let end = false; !end; ) {
+    for (let end = false; !end;) {
       const query = new URLSearchParams({ filter: topic, start, limit: '1000' })
       const page = await this.call('GET', `streams/${STREAM}/messages?${query}`)
       for (const { offset, payload_base64, user_properties = [] } of page.messages) {

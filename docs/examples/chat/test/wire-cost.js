@@ -123,7 +123,7 @@ async function run(port, name, minutes, payload) {
 function readPackets(file) {
   const [FILE_HEADER, RECORD_HEADER, ETHERNET_HEADER] = [24, 16, 14]
   const packets = []
-  for (let offset = FILE_HEADER; offset + RECORD_HEADER <= file.length; ) {
+  for (let offset = FILE_HEADER; offset + RECORD_HEADER <= file.length;) {
     const at = file.readUInt32LE(offset) * 1000 + file.readUInt32LE(offset + 4) / 1000
     const ip = offset + RECORD_HEADER + ETHERNET_HEADER
     const tcp = ip + (file[ip] & 0x0f) * 4

@@ -299,7 +299,7 @@ export class ChatClient {
     const isDirect = history === this.#inbox
     // Tombstones and cached messages do not show how far back the stream was read.
     const loaded = () => timeline.rows().filter((row) => !row.isCached && Number(row.offset) >= Number(history.before))
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       await this.#connected()
       try {
         await Promise.all([this.#catchUp(history), isDirect && this.#catchUp(this.#deliveries)])
