@@ -55,7 +55,7 @@ class Machines:
     def home(self, name: str) -> Path:
         return self._homes / (name or HERE)
 
-    def terminal(self, name: str) -> "Terminal":
+    def terminal(self, name: str) -> Terminal:
         if name not in self._machines:
             self._machines[name] = self._start(name, self._numbers[name])
         return Terminal(self._machines[name])

@@ -83,7 +83,7 @@ class Setup:
     line: int
     path: Path
     # Their line numbers refer to `path`.
-    steps: list["Step"]
+    steps: list[Step]
 
 
 Step = Commands | Output | File | NotRun | Interrupt | Setup

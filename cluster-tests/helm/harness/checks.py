@@ -3,13 +3,10 @@
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 # Only ends a test that hangs, so it leaves room for a busy machine.
 TIMEOUT_S = 240
 POLL_S = 0.5
-
-T = TypeVar("T")
 
 
 class Failed(Exception):
@@ -29,7 +26,7 @@ def expect_in(part: str, text: str) -> None:
     expect(part in text, f"expected {part!r} in:\n{text}")
 
 
-def eventually(what: str, probe: Callable[[], T | None]) -> T:
+def eventually[T](what: str, probe: Callable[[], T | None]) -> T:
     """Polls until `probe` returns a true value, and returns it. Retries a probe that raises `Failed`."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:

@@ -36,7 +36,16 @@ impl SlowDisk {
         let dir = format!("-DDELAY_DIR={:?}", self.dir.path());
         run(
             "cc",
-            &["-O1", &program, &delay, &dir, "-o", &launcher.to_string_lossy(), &source.to_string_lossy()],
+            &[
+                "-std=gnu23",
+                "-O1",
+                &program,
+                &delay,
+                &dir,
+                "-o",
+                &launcher.to_string_lossy(),
+                &source.to_string_lossy(),
+            ],
         )
         .map_err(io::Error::other)?;
         Ok(launcher)

@@ -37,6 +37,7 @@ impl WallClock {
         run(
             "cc",
             &[
+                "-std=gnu23",
                 "-O1",
                 "-shared",
                 "-fPIC",
