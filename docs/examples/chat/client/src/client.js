@@ -47,6 +47,8 @@ export class ChatClient {
   #outbox
   #inbox
   #deliveries
+  /** The offset up to which the stored conversations reflect the inbox. */
+  #inboxCheckpoint
   /** @type {Status} */
   #status = 'closed'
   /** @type {Map<string, Thread>} */
@@ -100,6 +102,7 @@ export class ChatClient {
     })
     this.#inbox = this.#history(`im/u/${user}`)
     this.#deliveries = this.#history(`delivered/${user}`)
+    this.#inboxCheckpoint = this.#store.readAll('checkpoint').get('inbox') ?? Number.POSITIVE_INFINITY
     for (const [key, snapshot] of this.#store.readAll('conversation')) this.#thread(key, snapshot)
     for (const { key } of this.#outbox.entries) this.#thread(key)
   }
@@ -269,14 +272,15 @@ export class ChatClient {
   /** Catches up, and pages back until the unread counts are complete. @param {TopicHistory} history */
   async #sync(history) {
     const isFollowed = () => this.#histories.get(history.topic) === history
-    const mayHaveMoreUnread = (/** @type {Thread} */ { timeline, conversation }) =>
-      !timeline.hasReadMark(this.#options.user) && (conversation.unread > 0 || history !== this.#inbox)
     try {
       if (!isFollowed()) return
       await this.#catchUp(history)
-      for (let page = 0; page < UNREAD_PAGES_MAX && history.more; page++) {
-        if (!this.#threadsOf(history).some(mayHaveMoreUnread)) break
+      for (let page = 0; page < UNREAD_PAGES_MAX && this.#mayHaveOlderUnread(history); page++) {
         await history.readOlder()
+      }
+      if (history === this.#inbox && this.#status !== 'closed') {
+        this.#inboxCheckpoint = Number(history.next)
+        this.#store.write('checkpoint', 'inbox', this.#inboxCheckpoint)
       }
     } catch (error) {
       if (isOffline(error) || !isFollowed()) return
@@ -287,6 +291,17 @@ export class ChatClient {
       this.#emit('error', /** @type {ChatError} */ (error))
       this.#outbox.flush()
     }
+  }
+
+  /** @param {TopicHistory} history */
+  #mayHaveOlderUnread(history) {
+    if (!history.more) return false
+    const { user } = this.#options
+    const start = Number(history.before)
+    const threads = this.#threadsOf(history).filter(({ timeline }) => !timeline.hasReadMark(user, start))
+    if (history !== this.#inbox) return threads.length > 0
+    // Most direct conversations are idle, so reading back to the mark of each would always take every page.
+    return start > this.#inboxCheckpoint || threads.some(({ timeline }) => timeline.unread(user).length > 0)
   }
 
   /**

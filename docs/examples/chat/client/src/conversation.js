@@ -140,7 +140,7 @@ export class Conversation {
       const progress = unsent.has(id) ? progressOf(entry) : { status: /** @type {const} */ ('sent'), readBy: [] }
       messages.push(toMessage({ id, from: user, at, items }, progress))
     }
-    const unread = rows.filter((row) => row.from !== user && row.items.length && !timeline.covers('read', user, row))
+    const unread = timeline.unread(user, rows)
     const isLoaded = history.before !== undefined
     return { messages, unread, hasOlder: rows.length > limit || (isLoaded && (history.more || needsBackfill)) }
   }

@@ -4,7 +4,12 @@
 import { ChatError } from './error.js'
 
 /** @typedef {Pick<Storage, 'length' | 'key' | 'getItem' | 'setItem' | 'removeItem'>} KeyValueStorage */
-/** @typedef {{ outbox: import('./outbox.js').Pending, conversation: import('./timeline.js').Snapshot }} Areas */
+/**
+ * @typedef {object} Areas
+ * @property {import('./outbox.js').Pending} outbox
+ * @property {import('./timeline.js').Snapshot} conversation
+ * @property {number} checkpoint a stream offset
+ */
 
 export class Store {
   #storage

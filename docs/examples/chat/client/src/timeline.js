@@ -128,9 +128,24 @@ export class Timeline {
     return mark !== undefined && Number(ranks.get(mark)) >= Number(ranks.get(row))
   }
 
-  /** Whether the last message that a user has read is known. @param {string} user */
-  hasReadMark(user) {
-    return this.#index.marks.read.has(user)
+  /**
+   * The messages of others that a user has not read.
+   * @param {string} user
+   * @param {Row[]} [rows]
+   */
+  unread(user, rows = this.rows()) {
+    return rows.filter((row) => row.from !== user && row.items.length && !this.covers('read', user, row))
+  }
+
+  /**
+   * Whether the last message that a user has read is in the loaded range. A cached one may lie behind a gap.
+   * @param {string} user
+   * @param {number} start of the loaded range
+   */
+  hasReadMark(user, start) {
+    const { marks, arrivals } = this.#index
+    const mark = marks.read.get(user)
+    return mark !== undefined && Number(arrivals.get(mark)) >= start
   }
 
   /** The row that arrived last. @param {Row[]} rows */

@@ -1,0 +1,158 @@
+// The client without the example's service: one node, users and an ACL.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { after, test } from 'node:test'
+import { connectAsync } from 'mqtt'
+import { encodeMessage, STREAM, TEXT } from '../client/src/formats.js'
+import { ChatClient } from '../client/src/index.js'
+import { Rookery } from '../service/rookery.js'
+import { until } from './chat.js'
+
+const password = 'a long passphrase'
+const ports = ['mqtt', 'ws', 'api', 'peer'].flatMap((kind) => [`--${kind}-port`, '0'])
+const settings = ['auth.required=true', 'clients.sender_stamps=["/e/+/im/#"]'].flatMap((setting) => ['--set', setting])
+const broker = spawn(String(process.env.ROOKERY_BIN), ['dev', '--nodes', '1', '--json', ...ports, ...settings], {
+  stdio: ['ignore', 'pipe', 'ignore']
+})
+const exit = once(broker, 'exit')
+/** @type {ChatClient[]} */
+const clients = []
+after(async () => {
+  for (const client of clients) client.close()
+  broker.kill('SIGTERM')
+  await exit
+})
+/** @type {import('./chat.js').Node} */
+const node = JSON.parse((await once(createInterface({ input: broker.stdout }), 'line'))[0]).nodes[0]
+
+/**
+ * @param {string[]} args
+ * @param {string} [input]
+ */
+async function cli(args, input) {
+  const command = spawn(String(process.env.ROOKERY_BIN), [...args, '--api', node.api], {
+    stdio: ['pipe', 'ignore', 'inherit']
+  })
+  command.stdin.end(input)
+  assert.equal((await once(command, 'exit'))[0], 0)
+}
+
+for (const user of ['ann', 'bob', 'cat', 'a+b']) await cli(['users', 'add', user, '--password-file', '-'], password)
+await cli(['stream', 'add', STREAM, '/e/+/im/+/+', '/e/+/delivered/+'])
+const rookery = new Rookery([`http://${node.api}`])
+await rookery.call('PUT', 'rules', {
+  revision: (await rookery.call('GET', 'rules')).revision,
+  rules: [
+    'deny user * publish /e/+/im/u/blocked',
+    'allow user * publish /e/+/im/u/+',
+    `allow user * subscribe /e/+/im/u/\${username} /e/+/delivered/\${username}`,
+    'allow user * any /e/+/im/g/+'
+  ]
+})
+
+/**
+ * A user's only device. Each call of the result closes its client and starts another, as reloading a page does.
+ * @param {string} org
+ * @param {string} user
+ */
+function device(org, user) {
+  /** @type {Map<string, string>} */
+  const items = new Map()
+  /** @type {import('../client/src/store.js').KeyValueStorage} */
+  const storage = {
+    get length() {
+      return items.size
+    },
+    key: (index) => [...items.keys()][index],
+    getItem: (key) => items.get(key) ?? null,
+    setItem: (key, value) => items.set(key, value),
+    removeItem: (key) => items.delete(key)
+  }
+  /** @type {ChatClient | undefined} */
+  let client
+  return () => {
+    client?.close()
+    client = new ChatClient({ org, user, password, clientId: `${org}:${user}`, storage })
+    clients.push(client)
+    client.on('error', () => {})
+    client.connect([`mqtt://${node.mqtt}`])
+    return client
+  }
+}
+
+/**
+ * Publishes messages as another app would, which is faster than the outbox.
+ * @param {string} from
+ * @param {string} topic
+ * @param {number} count
+ */
+async function publish(from, topic, count) {
+  const app = await connectAsync(`mqtt://${node.mqtt}`, { protocolVersion: 5, username: from, password })
+  const send = () => {
+    const id = crypto.randomUUID().replaceAll('-', '').slice(-13)
+    const payload = Buffer.from(encodeMessage({ at: 1, from, items: [{ kind: TEXT, co: id }] }))
+    return app.publishAsync(topic, payload, { qos: 1, properties: { userProperties: { id } } })
+  }
+  for (let left = count; left > 0; left -= 20) await Promise.all(Array.from({ length: Math.min(left, 20) }, send))
+  await app.endAsync()
+}
+
+/**
+ * @param {ChatClient} client
+ * @param {Record<string, number>} expected by conversation
+ */
+function untilUnread(client, expected) {
+  const found = () => Object.fromEntries(client.conversations.map(({ key, unread }) => [key, unread]))
+  const isExpected = () => Object.entries(expected).every(([key, count]) => found()[key] === count)
+  return until(isExpected, `unread are ${JSON.stringify(expected)}`, found)
+}
+
+/** @param {ChatClient} client */
+async function readAll(client) {
+  for (const conversation of client.conversations) conversation.markRead()
+  // The outbox keeps its order, so the receipts are stored once this is.
+  const note = client.group('notes')
+  note.send('read')
+  await until(() => note.messages.at(-1)?.status === 'sent', 'the receipts are stored')
+}
+
+test('a device that returns counts all unread messages of a group', async () => {
+  const reload = device('group', 'bob')
+  const bob = reload()
+  bob.group('lobby')
+  await publish('ann', '/e/group/im/g/lobby', 1)
+  await untilUnread(bob, { 'g/lobby': 1 })
+  await readAll(bob)
+  bob.close()
+  await publish('ann', '/e/group/im/g/lobby', 500)
+  await untilUnread(reload(), { 'g/lobby': 500 })
+})
+
+test('a device that returns finds direct messages behind a page of others', async () => {
+  const reload = device('direct', 'bob')
+  const bob = reload()
+  for (const from of ['ann', 'cat']) await publish(from, '/e/direct/im/u/bob', 1)
+  await untilUnread(bob, { 'u/ann': 1, 'u/cat': 1 })
+  await readAll(bob)
+  bob.close()
+  await publish('cat', '/e/direct/im/u/bob', 1)
+  await publish('ann', '/e/direct/im/u/bob', 1_100)
+  await untilUnread(reload(), { 'u/ann': 1_100, 'u/cat': 1 })
+  // The storage now holds only the last of them.
+  await untilUnread(reload(), { 'u/ann': 1_100, 'u/cat': 1 })
+})
+
+test('a device that returns finds a new conversation behind a page with nothing unread', async () => {
+  const reload = device('quiet', 'bob')
+  const bob = reload()
+  await publish('ann', '/e/quiet/im/u/bob', 1)
+  await untilUnread(bob, { 'u/ann': 1 })
+  await readAll(bob)
+  bob.close()
+  await publish('cat', '/e/quiet/im/u/bob', 1)
+  await publish('bob', '/e/quiet/im/u/bob', 1_100)
+  await untilUnread(reload(), { 'u/ann': 0, 'u/bob': 0, 'u/cat': 1 })
+})
