@@ -156,3 +156,20 @@ test('a device that returns finds a new conversation behind a page with nothing 
   await publish('bob', '/e/quiet/im/u/bob', 1_100)
   await untilUnread(reload(), { 'u/ann': 0, 'u/bob': 0, 'u/cat': 1 })
 })
+
+test('a refused direct message can be discarded, also on the other devices', async () => {
+  const conversation = device('refused', 'ann')().direct('blocked')
+  const id = conversation.send('hello')
+  const shown = (/** @type {typeof conversation} */ { messages }) => messages.map(({ text, status }) => text + status)
+  await until(() => shown(conversation).join() === 'hellofailed', 'it is refused')
+  conversation.recall(id)
+  await until(
+    () => shown(conversation).join() === 'sent',
+    'it is discarded',
+    () => shown(conversation)
+  )
+  clients.at(-1)?.close()
+  const other = device('refused', 'ann')().direct('blocked')
+  await other.load()
+  assert.deepEqual(shown(other), ['sent'])
+})

@@ -108,7 +108,8 @@ export class Conversation {
     }
     if (pending) outbox.remove(pending)
     if (pending && !row) return
-    outbox.add({ type: 'recall', key: this.key, id, at: row?.at ?? this.#host.stamp().at, position: row?.position })
+    const at = row?.at ?? this.#host.stamp().at
+    outbox.add({ type: 'recall', key: this.key, id, at, position: row?.position, isDiscard: Boolean(pending) })
   }
 
   get #pending() {

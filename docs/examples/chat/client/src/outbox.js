@@ -12,6 +12,7 @@ import { encodeMessage, READ, RECALL } from './formats.js'
  * @property {number} sequence
  * @property {import('./formats.js').Item[]} [items]
  * @property {number} [position] of the recalled message
+ * @property {boolean} [isDiscard] whether the recalled message had failed
  * @property {string} [error] why the broker refused it; it waits for a retry
  */
 /**
@@ -28,6 +29,9 @@ import { encodeMessage, READ, RECALL } from './formats.js'
 
 /** @param {Pick<Pending, 'type' | 'key' | 'id'>} pending */
 export const nameOf = ({ type, key, id }) => `${key}/${type}/${id}`
+
+/** @param {unknown} error */
+const ignoreRefusal = (error) => (isOffline(error) ? Promise.reject(error) : undefined)
 
 export class Outbox {
   /** @type {Map<string, Pending>} */
@@ -109,7 +113,9 @@ export class Outbox {
     const publishes = []
     if (type !== 'message') {
       const properties = pending.position === undefined ? undefined : { position: String(pending.position) }
-      publishes.push(this.#publish(pending, key, { ...properties }))
+      const original = this.#publish(pending, key, { ...properties })
+      // Only the copy of a refused direct message was stored, and its receiver's topic may refuse the recall too.
+      publishes.push(needsCopy && pending.isDiscard ? original.catch(ignoreRefusal) : original)
       if (needsCopy) publishes.push(this.#publish(pending, inbox, { ...properties, ...copy }))
     } else if (!needsCopy) {
       if (offset === undefined) publishes.push(this.#publish(pending, key, { id }))
