@@ -173,3 +173,14 @@ test('a refused direct message can be discarded, also on the other devices', asy
   await other.load()
   assert.deepEqual(shown(other), ['sent'])
 })
+
+test('a receipt for a sender whose name is no topic level does not break the connection', async () => {
+  const bob = device('names', 'bob')()
+  await publish('a+b', '/e/names/im/u/bob', 1)
+  await untilUnread(bob, { 'u/a+b': 1 })
+  /** @type {string[]} */
+  const statuses = []
+  bob.on('status', (status) => statuses.push(status))
+  await readAll(bob)
+  assert.deepEqual(statuses, [])
+})

@@ -115,6 +115,40 @@ test('invalid options and signals are refused with an error that names them', ()
   }
 })
 
+test('text that the broker would disconnect for is refused, wherever it is passed', () => {
+  const options = { org: 'acme', user: 'ann', clientId: 'ann:1' }
+  const client = new ChatClient(options)
+  const uses = /** @type {((text: string) => unknown)[]} */ ([
+    (org) => new ChatClient({ ...options, org }),
+    (user) => new ChatClient({ ...options, user }),
+    (clientId) => new ChatClient({ ...options, clientId }),
+    (name) => client.group(name),
+    (name) => client.direct(name),
+    (topic) => client.signal(topic, new Uint8Array()),
+    (filter) => client.watch([filter])
+  ])
+  for (const use of uses) {
+    for (const text of ['', 'a\0', 'a\x85', 'a\uffff', 'a\ufdd0', 'a\u{1fffe}', 'a\ud83d', 'ü'.repeat(33_000)]) {
+      assert.throws(() => use(text), { code: 'invalid' }, `${use} accepts ${JSON.stringify(text.slice(0, 9))}`)
+    }
+    use('Grüße 🐦')
+  }
+  for (const filters of ['a', [7], ['a/#/b'], ['a+'], ['a/b#']]) {
+    assert.throws(() => client.watch(/** @type {any} */ (filters)), { code: 'invalid' })
+  }
+  client.watch(['#', '+', '/a/+/b/#', 'a//'])
+})
+
+test('a clock that is not in Unix milliseconds is refused, and does not affect later messages', () => {
+  let time = 0
+  const room = new ChatClient({ org: 'acme', user: 'ann', clientId: 'pc', now: () => time }).group('lobby')
+  for (time of [Number.NaN, -1, Date.now() * 1000]) {
+    assert.throws(() => room.send('x'), { code: 'invalid', message: /now\(\)/ })
+  }
+  time = Date.now()
+  assert.ok(formats.isId(room.send('x')))
+})
+
 test('logOut discards unsent messages that are only in memory', async () => {
   const client = new ChatClient({ org: 'acme', user: 'ann', clientId: 'pc' })
   const room = client.group('lobby')

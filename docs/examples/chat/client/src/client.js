@@ -10,6 +10,7 @@ import { parse, parseDelivery } from './records.js'
 import { Store } from './store.js'
 import { canShare, SharedConnection } from './tabs.js'
 import { Timeline } from './timeline.js'
+import { isFilter, isLevel, isText, isTopic, LEVEL_BYTES_MAX } from './topics.js'
 
 /** @typedef {import('./connection.js').Status} Status */
 /** @typedef {import('./conversation.js').Thread & { conversation: Conversation }} Thread */
@@ -39,6 +40,8 @@ const FIRST_RECORDS = { inbox: 1_000, group: 200 }
 /** How many further pages are read to find the first unread message. */
 const UNREAD_PAGES_MAX = 10
 const SYNC_BACKOFF_MS = 5_000
+/** A message has its time as 32 bits of Unix seconds. */
+const CLOCK_END_MS = 2 ** 32 * 1000
 
 export class ChatClient {
   #options
@@ -76,8 +79,8 @@ export class ChatClient {
     const { org, user, password = '', clientId, storage = globalThis.document && localStorage } = options ?? {}
     checkLevel('org', org)
     checkLevel('user', user)
-    if (typeof clientId !== 'string' || !clientId) {
-      throw new ChatError('invalid', 'clientId is missing: pass a string that is unique to this device')
+    if (!isText(clientId)) {
+      throw new ChatError('invalid', 'clientId is missing or invalid: pass printable text, unique to this device')
     }
     if (typeof password !== 'string') throw new ChatError('invalid', 'password is not a string: pass one, or omit it')
     this.#options = options
@@ -170,8 +173,11 @@ export class ChatClient {
 
   /** Subscribes to exactly these topics, such as presence, for the event `packet`. @param {string[]} topics */
   watch(topics) {
-    this.#watched = topics
-    this.#inBackground(this.#connection.call('watch', this.#tab, topics))
+    if (!Array.isArray(topics) || !topics.every(isFilter)) {
+      throw new ChatError('invalid', 'cannot watch: pass an array of topic filters, such as ["typing/+"]')
+    }
+    this.#watched = [...topics]
+    this.#inBackground(this.#connection.call('watch', this.#tab, this.#watched))
   }
 
   /**
@@ -180,10 +186,7 @@ export class ChatClient {
    * @param {Uint8Array} payload
    */
   signal(topic, payload) {
-    // The broker would close the connection.
-    if (typeof topic !== 'string' || !/^[^+#\p{Cc}]+$/u.test(topic)) {
-      throw new ChatError('invalid', 'cannot signal: pass a non-empty topic without + or #')
-    }
+    if (!isTopic(topic)) throw new ChatError('invalid', 'cannot signal: pass a topic of printable text without + or #')
     if (this.#status === 'connected') this.#inBackground(this.#connection.call('signal', topic, payload))
   }
 
@@ -398,8 +401,12 @@ export class ChatClient {
   }
 
   #stamp() {
+    const now = (this.#options.now ?? Date.now)()
+    if (!(now >= 0 && now < CLOCK_END_MS)) {
+      throw new ChatError('invalid', `now() returned ${now}: it must return Unix milliseconds`)
+    }
     // IDs increase, because clients from before 0.4 order by them.
-    this.#lastIdMs = Math.max(this.#lastIdMs + 1, Math.floor((this.#options.now ?? Date.now)()))
+    this.#lastIdMs = Math.max(this.#lastIdMs + 1, Math.floor(now))
     return { id: newId(this.#lastIdMs), at: Math.floor(this.#lastIdMs / 1000) }
   }
 
@@ -444,6 +451,7 @@ export class ChatClient {
  * @param {unknown} value
  */
 function checkLevel(what, value) {
-  if (typeof value === 'string' && /^[^/+#\p{Cc}]+$/u.test(value)) return
-  throw new ChatError('invalid', `${what} is a topic level: pass a non-empty string without /, + or #`)
+  if (isLevel(value)) return
+  const expected = `1 to ${LEVEL_BYTES_MAX} bytes of printable text without /, + or #`
+  throw new ChatError('invalid', `${what} is a topic level: pass ${expected}`)
 }

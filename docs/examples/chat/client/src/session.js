@@ -4,6 +4,7 @@ import { connect } from 'mqtt'
 import { ChatError, offline } from './error.js'
 import { STREAM } from './formats.js'
 import { READER_PREFIX, StreamReader } from './reader.js'
+import { isTopic } from './topics.js'
 
 /** @typedef {import('./reader.js').StreamRecord} StreamRecord */
 /** @typedef {{ user: string, password?: string, clientId: string }} Credentials */
@@ -110,6 +111,8 @@ export class Session {
    * @param {string} name tabs share an outbox, so a name that was just published is not published again
    */
   async publish(topic, payload, userProperties, name) {
+    // Other apps' users name direct conversations too, and a username may contain wildcards.
+    if (!isTopic(topic)) throw new ChatError('refused', `cannot publish to ${topic}: rename the user without + or #`)
     if (payload.length + topic.length + PUBLISH_OVERHEAD_BYTES > this.#packetSizeMax) {
       // The broker would disconnect, and every retry would block the rest of the outbox.
       throw new ChatError(
