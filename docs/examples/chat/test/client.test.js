@@ -88,13 +88,14 @@ function device(org, user) {
  * @param {string} from
  * @param {string} topic
  * @param {number} count
+ * @param {Record<string, string>} [properties]
  */
-async function publish(from, topic, count) {
+async function publish(from, topic, count, properties) {
   const app = await connectAsync(`mqtt://${node.mqtt}`, { protocolVersion: 5, username: from, password })
   const send = () => {
     const id = crypto.randomUUID().replaceAll('-', '').slice(-13)
     const payload = Buffer.from(encodeMessage({ at: 1, from, items: [{ kind: TEXT, co: id }] }))
-    return app.publishAsync(topic, payload, { qos: 1, properties: { userProperties: { id } } })
+    return app.publishAsync(topic, payload, { qos: 1, properties: { userProperties: { id, ...properties } } })
   }
   for (let left = count; left > 0; left -= 20) await Promise.all(Array.from({ length: Math.min(left, 20) }, send))
   await app.endAsync()
@@ -155,6 +156,20 @@ test('a device that returns finds a new conversation behind a page with nothing 
   await publish('cat', '/e/quiet/im/u/bob', 1)
   await publish('bob', '/e/quiet/im/u/bob', 1_100)
   await untilUnread(reload(), { 'u/ann': 0, 'u/bob': 0, 'u/cat': 1 })
+})
+
+test('an unread direct message that is not among the stored ones stays unread', async () => {
+  const reload = device('evicted', 'bob')
+  await publish('ann', '/e/evicted/im/u/bob', 1)
+  await publish('bob', '/e/evicted/im/u/bob', 100, { to: 'ann' })
+  await untilUnread(reload(), { 'u/ann': 1 })
+  clients.at(-1)?.close()
+  await publish('bob', '/e/evicted/im/u/bob', 1_100)
+  for (let reloads = 0; reloads < 2; reloads++) {
+    const bob = reload()
+    await untilUnread(bob, { 'u/ann': 1 })
+    await bob.direct('bob').load()
+  }
 })
 
 test('a refused direct message can be discarded, also on the other devices', async () => {

@@ -50,7 +50,7 @@ export class ChatClient {
   #outbox
   #inbox
   #deliveries
-  /** The offset up to which the stored conversations reflect the inbox. */
+  /** The offset before which this device has found nothing unread in the inbox. */
   #inboxCheckpoint
   /** @type {Status} */
   #status = 'closed'
@@ -281,10 +281,7 @@ export class ChatClient {
       for (let page = 0; page < UNREAD_PAGES_MAX && this.#mayHaveOlderUnread(history); page++) {
         await history.readOlder()
       }
-      if (history === this.#inbox && this.#status !== 'closed') {
-        this.#inboxCheckpoint = Number(history.next)
-        this.#store.write('checkpoint', 'inbox', this.#inboxCheckpoint)
-      }
+      if (history === this.#inbox && this.#status !== 'closed') this.#advanceCheckpoint()
     } catch (error) {
       if (isOffline(error) || !isFollowed()) return
       this.#retries.set(
@@ -294,6 +291,13 @@ export class ChatClient {
       this.#emit('error', /** @type {ChatError} */ (error))
       this.#outbox.flush()
     }
+  }
+
+  /** Stops at the first unread message, which may be too old for the storage, or may not have fit. */
+  #advanceCheckpoint() {
+    const unread = this.#threadsOf(this.#inbox).flatMap(({ timeline }) => timeline.unread(this.#options.user))
+    this.#inboxCheckpoint = unread.reduce((min, { offset = min }) => Math.min(min, offset), Number(this.#inbox.next))
+    this.#store.write('checkpoint', 'inbox', this.#inboxCheckpoint)
   }
 
   /** @param {TopicHistory} history */
