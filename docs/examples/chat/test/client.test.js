@@ -172,6 +172,22 @@ test('an unread direct message that is not among the stored ones stays unread', 
   }
 })
 
+test('a message whose PUBACK was lost is not published again, however much was said since', async () => {
+  const topic = '/e/crash/im/g/lobby'
+  const reload = device('crash', 'ann')
+  const ann = reload()
+  ann.close()
+  const id = ann.group('lobby').send('once')
+  await publish('ann', topic, 1, { id })
+  await publish('cat', topic, 250)
+  const room = reload().group('lobby')
+  const next = room.send('next')
+  await until(() => room.messages.every(({ status }) => status !== 'sending'), 'the outbox is empty')
+  const { messages } = await rookery.call('GET', `streams/${STREAM}/messages?filter=${topic}&start=earliest&limit=1000`)
+  const ids = messages.map((/** @type {any} */ record) => Object.fromEntries(record.user_properties).id)
+  assert.deepEqual([ids.length, ids[0], ids.at(-1)], [252, id, next])
+})
+
 test('a refused direct message can be discarded, also on the other devices', async () => {
   const conversation = device('refused', 'ann')().direct('blocked')
   const id = conversation.send('hello')

@@ -104,6 +104,15 @@ test('cached messages are hidden behind a gap, and kept if the stream lacks them
   assert.deepEqual(texts(timeline.rows()), ['1', '3', '2', '4'])
 })
 
+test('a retransmission does not move a cached message, or the read mark on it', () => {
+  const first = { ...message(1, '2', 5), position: 5 }
+  const timeline = new Timeline({ messages: [first], received: {}, read: { 1: first.id } })
+  timeline.add(message(2, '3', 900))
+  timeline.add(message(1, '2', 901))
+  assert.deepEqual(texts(timeline.rows()), ['1', '2'])
+  assert.deepEqual(texts(timeline.unread('1')), ['2'])
+})
+
 test('invalid options and signals are refused with an error that names them', () => {
   const options = { org: 'acme', user: 'ann', clientId: 'ann:1' }
   // @ts-expect-error

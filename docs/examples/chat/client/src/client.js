@@ -37,8 +37,8 @@ import { isFilter, isLevel, isText, isTopic, LEVEL_BYTES_MAX } from './topics.js
 const CACHED_MESSAGES = 100
 /** All direct conversations share the inbox, so it starts with more records than a group. */
 const FIRST_RECORDS = { inbox: 1_000, group: 200 }
-/** How many further pages are read to find the first unread message. */
-const UNREAD_PAGES_MAX = 10
+/** How many further pages are read to find the first unread message, or one from the outbox. */
+const SYNC_PAGES_MAX = 10
 const SYNC_BACKOFF_MS = 5_000
 /** A message has its time as 32 bits of Unix seconds. */
 const CLOCK_END_MS = 2 ** 32 * 1000
@@ -60,6 +60,8 @@ export class ChatClient {
   #histories = new Map()
   /** Topics that the broker has refused to read. @type {Map<TopicHistory, ReturnType<typeof setTimeout>>} */
   #retries = new Map()
+  /** Topics that may hold messages which an earlier client left in the outbox. @type {Set<TopicHistory>} */
+  #inDoubt = new Set()
   /** @type {Map<keyof Events, Set<(event: any) => void>>} */
   #listeners = new Map()
   /** @type {Set<string>} */
@@ -107,7 +109,7 @@ export class ChatClient {
     this.#deliveries = this.#history(`delivered/${user}`)
     this.#inboxCheckpoint = this.#store.readAll('checkpoint').get('inbox') ?? Number.POSITIVE_INFINITY
     for (const [key, snapshot] of this.#store.readAll('conversation')) this.#thread(key, snapshot)
-    for (const { key } of this.#outbox.entries) this.#thread(key)
+    for (const { key } of this.#outbox.entries) this.#inDoubt.add(this.#thread(key).history)
   }
 
   get status() {
@@ -272,15 +274,17 @@ export class ChatClient {
     )
   }
 
-  /** Catches up, and pages back until the unread counts are complete. @param {TopicHistory} history */
+  /** Catches up, and pages back until the unread counts are complete and the outbox is checked. @param {TopicHistory} history */
   async #sync(history) {
     const isFollowed = () => this.#histories.get(history.topic) === history
     try {
       if (!isFollowed()) return
       await this.#catchUp(history)
-      for (let page = 0; page < UNREAD_PAGES_MAX && this.#mayHaveOlderUnread(history); page++) {
+      for (let page = 0; page < SYNC_PAGES_MAX && history.more; page++) {
+        if (!this.#mayHaveOlderUnread(history) && !this.#mayHaveOlderUnsent(history)) break
         await history.readOlder()
       }
+      if (this.#inDoubt.delete(history)) this.#outbox.flush()
       if (history === this.#inbox && this.#status !== 'closed') this.#advanceCheckpoint()
     } catch (error) {
       if (isOffline(error) || !isFollowed()) return
@@ -302,13 +306,22 @@ export class ChatClient {
 
   /** @param {TopicHistory} history */
   #mayHaveOlderUnread(history) {
-    if (!history.more) return false
     const { user } = this.#options
     const start = Number(history.before)
     const threads = this.#threadsOf(history).filter(({ timeline }) => !timeline.hasReadMark(user, start))
     if (history !== this.#inbox) return threads.length > 0
     // Most direct conversations are idle, so reading back to the mark of each would always take every page.
     return start > this.#inboxCheckpoint || threads.some(({ timeline }) => timeline.unread(user).length > 0)
+  }
+
+  /** @param {TopicHistory} history */
+  #mayHaveOlderUnsent(history) {
+    const isMissing = (/** @type {import('./outbox.js').Pending} */ { type, key, id, error }) => {
+      const thread = this.#threads.get(key)
+      if (type !== 'message' || error || thread?.history !== history) return false
+      return !thread.timeline.get({ id, from: this.#options.user })
+    }
+    return this.#inDoubt.has(history) && this.#outbox.entries.some(isMissing)
   }
 
   /**
@@ -391,7 +404,8 @@ export class ChatClient {
     if (this.#status !== 'connected') return false
     const history = key.startsWith('u/') ? this.#inbox : this.#threads.get(key)?.history
     // A group that cannot be read is tried anyway, so that its messages fail instead of waiting forever.
-    return !history || history.isLive || (history !== this.#inbox && this.#retries.has(history))
+    if (!history || (history !== this.#inbox && this.#retries.has(history))) return true
+    return history.isLive && !this.#inDoubt.has(history)
   }
 
   /** Bridges the time between the PUBACK and the record's arrival from the stream. @param {import('./outbox.js').Pending} pending */

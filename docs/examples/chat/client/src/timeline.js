@@ -72,7 +72,7 @@ export class Timeline {
       return !gone
     }
     // The first record of a message counts; later ones are retransmissions. A recalled message stays recalled.
-    const isFirst = offset !== undefined && (known.isCached || offset < (known.offset ?? Number.POSITIVE_INFINITY))
+    const isFirst = offset !== undefined && offset <= (known.offset ?? Number.POSITIVE_INFINITY)
     const isRecalled = !items.length || !known.items.length
     const kept = isFirst ? row : { ...known, position: known.position ?? position }
     this.#rows.set(identity(row), isRecalled ? { ...kept, items: [] } : kept)
