@@ -146,8 +146,10 @@ async fn an_early_join_keeps_the_last_change_before_a_crash() {
     member.broker.node.change_settings(Change::SetUser { name: "u".into(), user }).await.expect("committed");
     member.crash().await;
     // The first process keeps its directory locked.
-    let copied = Command::new("cp").arg("-R").arg(dir.path().join("data")).arg(crashed.path()).status();
-    assert!(copied.expect("cp runs").success());
+    let copy = || Command::new("cp").arg("-R").arg(dir.path().join("data")).arg(crashed.path()).status();
+    // Its log may still rename a spare segment during the copy.
+    let copied = (0..3).any(|_| copy().expect("cp runs").success());
+    assert!(copied);
 
     let (other, token) = other_cluster(other_dir.path()).await;
     let process = testing::open(crashed.path()).await;
