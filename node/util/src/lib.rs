@@ -17,6 +17,7 @@ pub mod pem;
 pub mod rate_limit;
 pub mod settings;
 pub mod sharded;
+pub mod steps;
 pub mod text;
 pub mod tls_error;
 pub mod url;

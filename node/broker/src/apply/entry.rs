@@ -9,11 +9,11 @@ use state::{
     Applying, BirthPosition, DropReason, Effect, LogIndex, NodeId, Outcome, Pack, PackError, Seen, State,
 };
 use util::env::{self, Instant};
+use util::steps::run_steps;
 
 use super::Applier;
 use crate::Broker;
 use crate::index::Matches;
-use crate::node::steps::run_steps;
 
 /// A slice ends after this many commands or this time. Every publish on every event loop waits for it.
 const SLICE_COMMANDS: usize = 64;

@@ -13,9 +13,9 @@ use state::Incarnation;
 use util::env;
 use util::linear::{Bucket, Table};
 use util::sharded::ShardedRwLock;
+use util::steps::run_steps;
 
 use super::client_index::{Attributes, ClientIndex, ClientKey};
-use super::steps::run_steps;
 
 /// Buckets that a scan copies per lock acquisition: up to about 1,000 connections.
 const SCAN_BUCKETS: usize = 32;

@@ -9,7 +9,6 @@ mod feature_level;
 mod fence;
 mod reseed;
 pub mod signal;
-pub(crate) mod steps;
 pub mod tasks;
 pub mod views;
 

@@ -4,14 +4,15 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use util::env::{self, Instant};
+
+use crate::env::{self, Instant};
 
 /// Well below the election timeout, but above a usual preemption: a hand-off costs a thread and its caches.
 const HAND_OFF_AFTER: Duration = Duration::from_millis(40);
 
 /// Repeats `step` on this thread until it breaks. Once the work that `began` then has taken too long, another thread takes
 /// over the runtime's other tasks. A simulation has none.
-pub(crate) fn run_steps<T>(began: Instant, mut step: impl FnMut() -> ControlFlow<T>) -> T {
+pub fn run_steps<T>(began: Instant, mut step: impl FnMut() -> ControlFlow<T>) -> T {
     let mut run_until = |is_over: &dyn Fn() -> bool| loop {
         let result = step().break_value();
         if result.is_some() || is_over() {
