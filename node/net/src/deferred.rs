@@ -10,6 +10,8 @@ use mio::Token;
 pub(super) enum Work {
     Read,
     Write,
+    /// Writes an outbox that another thread has offloaded.
+    Flush,
     Attend,
 }
 

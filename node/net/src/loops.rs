@@ -328,6 +328,16 @@ impl Loop {
         }
     }
 
+    /// Writes an outbox for another thread. In a late turn, an offloaded one waits in the fair queue.
+    fn write_delegated(&mut self, token: Token) {
+        let Some(slot) = slot_of(&self.slots, token) else { return };
+        if self.is_late() && slot.conn.writer().is_offloaded() {
+            self.deferred.push(slot.conn.owner(), Deferral::Backlogged, token, Work::Flush);
+        } else {
+            slot.conn.writer().flush();
+        }
+    }
+
     /// Defers the work of a connection that cannot be hurried. One that has hung up goes first.
     fn defers(&mut self, token: Token, work: Work) -> bool {
         let slot = slot_of(&self.slots, token).filter(|slot| !slot.hung_up && slot.conn.is_bulk_reader());
@@ -468,6 +478,11 @@ impl Loop {
             match self.deferred.pop() {
                 Some((token, Work::Read)) => self.serve(token, false),
                 Some((token, Work::Write)) => self.write(token),
+                Some((token, Work::Flush)) => {
+                    if let Some(slot) = self.slot(token) {
+                        slot.conn.writer().flush();
+                    }
+                }
                 Some((token, Work::Attend)) => self.attend(token, false),
                 None => break,
             }
@@ -549,10 +564,7 @@ impl Loop {
                     self.hurry(token, is_late, Self::attend);
                 }
             }
-            ToLoop::Write(tokens) => {
-                let slots = tokens.into_iter().filter_map(|token| slot_of(&self.slots, token));
-                slots.for_each(|slot| slot.conn.writer().flush());
-            }
+            ToLoop::Write(tokens) => tokens.into_iter().for_each(|token| self.write_delegated(token)),
             #[cfg(feature = "in-memory")]
             ToLoop::Ready(token) => self.ready(token),
             ToLoop::Stepped { token, result } => self.stepped(token, result),

@@ -123,6 +123,7 @@ impl Conn {
             if out.stage != Stage::Open || (only_connack && !awaits_connack) {
                 return None;
             }
+            out.reclaim();
             let maximum = out.maximum_packet();
             if let Some(notice) = notice.filter(|_| self.is_accepted()) {
                 self.append_notice(out, notice);

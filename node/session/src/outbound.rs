@@ -2,6 +2,7 @@
 
 mod chain;
 mod memory;
+mod offload;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use state::Replays;
 use self::chain::Chain;
 use self::memory::OutboundMemory;
 pub(crate) use self::memory::{HEADER_BYTES, Request, packet_bytes};
+#[cfg(test)]
+pub(crate) use self::offload::BULK_BYTES;
 use super::acks::Receiving;
 use super::closing::Stage;
 use super::deliver::{Sending, SharedMessage};

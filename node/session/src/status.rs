@@ -7,6 +7,8 @@ pub(super) enum WriteState {
     Idle,
     /// A thread has the outbox on its list, and writes it at the end of its turn.
     Scheduled,
+    /// The owner was asked to write it. Appending does not schedule it again.
+    Offloaded,
     /// A thread is in the system call, and checks the outbox again afterwards.
     Writing,
     /// The socket is full. The owner continues when it is writable.
@@ -32,13 +34,15 @@ impl Status {
     const FRAMING_SHIFT: u32 = 3;
     const FRAMING: u8 = 0b11 << Self::FRAMING_SHIFT;
     const STALLED: u8 = 1 << 5;
+    const RECLAIMED: u8 = 1 << 6;
 
     pub fn write_state(self) -> WriteState {
         match self.0 & Self::WRITE_STATE {
             0 => WriteState::Idle,
             1 => WriteState::Scheduled,
-            2 => WriteState::Writing,
-            3 => WriteState::Blocked,
+            2 => WriteState::Offloaded,
+            3 => WriteState::Writing,
+            4 => WriteState::Blocked,
             _ => WriteState::Finished,
         }
     }
@@ -67,5 +71,14 @@ impl Status {
 
     pub fn set_stalled(&mut self, stalled: bool) {
         self.0 = if stalled { self.0 | Self::STALLED } else { self.0 & !Self::STALLED };
+    }
+
+    /// Whether the outbox was offloaded and taken back since its last write.
+    pub fn is_reclaimed(self) -> bool {
+        self.0 & Self::RECLAIMED != 0
+    }
+
+    pub fn set_reclaimed(&mut self, reclaimed: bool) {
+        self.0 = if reclaimed { self.0 | Self::RECLAIMED } else { self.0 & !Self::RECLAIMED };
     }
 }

@@ -10,6 +10,7 @@ use auth::{Exchange, Failure, Outcome, Principal, Reply};
 use mqtt::{Connect, Message, Publication, PublishOut, QoS, ReasonCode, Version, encode};
 use parking_lot::Mutex;
 use state::{DeliveryStep, QueueSeq, QueuedDelivery};
+use util::batch::{Flush, SERIAL_WRITE_TIME, flush_later};
 use util::env;
 
 use super::*;
@@ -424,6 +425,23 @@ impl Harness {
     pub fn count(&self, metric: Metric) -> u64 {
         self.context.counters.get(metric)
     }
+}
+
+/// Runs `work` as `apply` does, in a batch whose first write uses up all the time for writing.
+pub fn after_slow_writes<R>(work: impl FnOnce() -> R) -> R {
+    struct Slow;
+    impl Flush for Slow {
+        fn flush(&self) {
+            let until = env::now() + SERIAL_WRITE_TIME;
+            while env::now() < until {
+                std::thread::yield_now();
+            }
+        }
+    }
+    delegate_writes(|| {
+        flush_later(&Arc::new(Slow));
+        work()
+    })
 }
 
 pub fn publication<'a>(topic: &'a str, payload: &'a [u8], qos: QoS, expires_at_ms: u64) -> Publication<'a> {

@@ -31,6 +31,11 @@ impl Flush for Conn {
         drop(out);
         self.transport.request_write()
     }
+
+    fn offload(&self) -> bool {
+        let is_offloaded = self.out.lock().offload(self);
+        is_offloaded && self.transport.request_write()
+    }
 }
 
 /// Moves the bytes of an outbox to the transport, and ends the stream.
@@ -52,9 +57,17 @@ impl Writer<'_> {
     /// Writes what waits, unless another thread is writing.
     pub fn flush(self) {
         let out = self.conn.out.lock();
-        if matches!(out.status.write_state(), WriteState::Idle | WriteState::Scheduled) {
+        if matches!(
+            out.status.write_state(),
+            WriteState::Idle | WriteState::Scheduled | WriteState::Offloaded
+        ) {
             self.write_out(out);
         }
+    }
+
+    /// Whether another thread has left a large write to the owner.
+    pub fn is_offloaded(self) -> bool {
+        self.conn.out.lock().is_offloaded()
     }
 
     /// Whether bytes wait to be written, or are being written.
@@ -116,7 +129,9 @@ impl Writer<'_> {
     /// writing to this one.
     fn write_out(self, mut out: MutexGuard<'_, Outbound>) {
         let conn = self.conn;
+        let was_offloaded = out.is_offloaded() || out.status.is_reclaimed();
         out.status.set_write_state(WriteState::Idle);
+        out.status.set_reclaimed(false);
         if out.is_held() {
             return;
         }
@@ -130,8 +145,10 @@ impl Writer<'_> {
                 if out.is_empty() {
                     out.may_have_caught_up();
                     conn.count_packets(&mut out);
-                    // Resume what the backlog held up.
-                    let resumes = conn.backpressure().end_stall(&mut out) || out.may_resume();
+                    // Resume what the backlog held up. An offloaded one also holds up QoS 0, which needs no window.
+                    let resumes = conn.backpressure().end_stall(&mut out)
+                        || out.may_resume()
+                        || (was_offloaded && out.wants_more());
                     conn.unlock(out);
                     if resumes {
                         conn.wake();

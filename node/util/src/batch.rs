@@ -2,7 +2,12 @@
 //! system call for each of them.
 
 use std::cell::{Cell, RefCell};
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
+
+use crate::env;
+use crate::steps::run_steps;
 
 /// Something that is appended to, and written later.
 pub trait Flush {
@@ -11,6 +16,11 @@ pub trait Flush {
 
     /// Leaves the write to another thread, if there is one that can take it. Returns whether it did.
     fn delegate(&self) -> bool {
+        false
+    }
+
+    /// As [`Self::delegate`], for a large write. This thread has used up its [time](SERIAL_WRITE_TIME).
+    fn offload(&self) -> bool {
         false
     }
 }
@@ -22,10 +32,15 @@ pub const DELEGATE_AT: usize = 256;
 /// The same for a thread that all clients wait for. One wake-up of an event loop replaces several writes.
 pub const SERIAL_DELEGATE_AT: usize = 4;
 
+/// How long that thread spends on the large writes of a batch before it offloads the rest. Until then they pace the
+/// publisher, which keeps its subscribers from falling behind. A reconnect waits for several such batches.
+pub const SERIAL_WRITE_TIME: Duration = Duration::from_millis(50);
+
 thread_local! {
     static DIRTY: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
     static SLEEPERS: RefCell<Vec<Arc<dyn Flush>>> = const { RefCell::new(Vec::new()) };
     static DEPTH: Cell<u32> = const { Cell::new(0) };
+    static IS_SERIAL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `work` and then writes what it appended. Batches nest; the outermost one writes. Outside of a batch every
@@ -38,10 +53,17 @@ pub fn batch_writes<R>(work: impl FnOnce() -> R) -> R {
 /// As [`batch_writes`], for work that only one thread can do: all but the smallest batches are written by other threads.
 pub fn delegate_writes<R>(work: impl FnOnce() -> R) -> R {
     batch_writes(|| {
+        let was_serial = IS_SERIAL.replace(true);
         let result = work();
         flush_or_delegate(SERIAL_DELEGATE_AT);
+        IS_SERIAL.set(was_serial);
         result
     })
+}
+
+/// Whether this thread is within [`delegate_writes`].
+pub fn is_serial_batch() -> bool {
+    IS_SERIAL.get()
 }
 
 /// Runs `work` without writing what it appended. The caller must call [`flush_writes`] on the same thread
@@ -98,6 +120,9 @@ fn flush_or_delegate(delegate_at: usize) {
         // Before this thread's own writes, so that the others work meanwhile.
         wake_sleepers();
     }
+    if dirty.len() > 1 && is_serial_batch() {
+        flush_or_offload(dirty.drain(..));
+    }
     for one in dirty.drain(..) {
         one.flush();
     }
@@ -108,6 +133,23 @@ fn flush_or_delegate(delegate_at: usize) {
         if list.is_empty() {
             *list = dirty;
         }
+    });
+}
+
+fn flush_or_offload(mut dirty: impl Iterator<Item = Arc<dyn Flush>>) {
+    let began = env::now();
+    while env::now() < began + SERIAL_WRITE_TIME {
+        let Some(one) = dirty.next() else { return };
+        one.flush();
+    }
+    let mut rest = dirty.filter(|one| !one.offload()).collect::<Vec<_>>().into_iter();
+    wake_sleepers();
+    run_steps(began, || match rest.next() {
+        Some(one) => {
+            one.flush();
+            ControlFlow::Continue(())
+        }
+        None => ControlFlow::Break(()),
     });
 }
 

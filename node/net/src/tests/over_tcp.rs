@@ -1,12 +1,15 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use auth::Outcome;
 use mqtt::{Connect, QoS, ReasonCode, SubOptions, SubscribeFilter, Version, encode};
-use session::testing::{FakeExchange, auth_bytes, encoded, packets, publish_bytes};
-use session::{Cause, Limits, Metric, WriteBatch};
+use session::testing::{
+    FakeExchange, after_slow_writes, auth_bytes, encoded, packets, publication, publish_bytes,
+};
+use session::{Cause, Copies, Delivery, Limits, Metric, WriteBatch};
 
 use super::{Running, start};
 use crate::{Bound, Kind, ListenerOptions};
@@ -100,7 +103,7 @@ fn a_read_barrier_follows_what_the_sockets_have_received() {
     for round in 0..100 {
         let mut clients: Vec<_> = (0..6).map(|i| connect(&running, &v311(&format!("c{i}")))).collect();
         clients.iter_mut().for_each(|client| client.write_all(&[0xe0, 0]).expect("reads"));
-        let ((sender, passed), context) = (std::sync::mpsc::channel(), running.context.clone());
+        let ((sender, passed), context) = (mpsc::channel(), running.context.clone());
         running.server.after_reads(Box::new(move || {
             sender.send(context.counters.get(Metric::Connections)).expect("awaited");
         }));
@@ -126,6 +129,47 @@ fn a_fan_out_that_all_loops_write_arrives_in_order() {
     let expected: Vec<_> = (1..=COUNT).map(|i| format!("PUBLISH t {i} q0 id 0")).collect();
     for subscriber in &mut subscribers {
         assert_eq!(read_packets(subscriber, COUNT.into(), Version::V311), expected);
+    }
+}
+
+/// Holds the only loop in the middle of a turn, until the result is dropped.
+fn pause_loop(running: &Running) -> mpsc::Sender<()> {
+    let caller = std::thread::current().id();
+    loop {
+        let ((paused, is_paused), (resume, is_resumed)) = (mpsc::channel(), mpsc::channel());
+        running.server.after_reads(Box::new(move || {
+            // A loop that passes the barrier at once leaves the callback to the caller.
+            let is_loop = std::thread::current().id() != caller;
+            paused.send(is_loop).expect("awaited");
+            if is_loop {
+                is_resumed.recv().expect_err("nothing is sent");
+            }
+        }));
+        if is_paused.recv_timeout(Duration::from_secs(10)).expect("the barrier passes") {
+            return resume;
+        }
+    }
+}
+
+/// The loop is late when it finds the requests, so it defers all of these writes.
+#[test]
+fn a_late_loop_writes_what_was_offloaded_to_it() {
+    let running = start(Kind::Tcp, Limits::default(), 1);
+    running.service.persistent.store(true, Ordering::Relaxed);
+    let mut subscribers: Vec<_> = (0..20).map(|i| connect(&running, &v311(&format!("s{i}")))).collect();
+    let conns = running.service.conns.lock().clone();
+    let resume = pause_loop(&running);
+
+    let payload = "x".repeat(100_000);
+    let publication = &publication("t", payload.as_bytes(), QoS::AtMostOnce, 0);
+    let delivery =
+        Delivery { publication, qos: QoS::AtMostOnce, retain: false, subscription_ids: &[], share: None };
+    let copies = Copies::default();
+    after_slow_writes(|| conns.iter().for_each(|conn| _ = conn.deliveries().deliver(&delivery, &copies, 0)));
+    assert!(conns.iter().all(|conn| conn.writer().is_offloaded()));
+    drop(resume);
+    for subscriber in &mut subscribers {
+        assert_eq!(read_packets(subscriber, 1, Version::V311), [format!("PUBLISH t {payload} q0 id 0")]);
     }
 }
 

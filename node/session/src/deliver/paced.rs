@@ -44,7 +44,7 @@ impl PacedDeliveries<'_> {
     /// As [`Self::room`]. If there is none, [`Service::wants_more`](crate::Service::wants_more) follows.
     pub fn room_or_wait(self, qos: QoS) -> u32 {
         self.conn.with_memory(|out| {
-            let room = self.room_in(out, qos);
+            let room = if out.is_offloaded() { 0 } else { self.room_in(out, qos) };
             if room == 0 {
                 out.cold().wants_more = true;
             }
@@ -88,7 +88,7 @@ impl PacedDeliveries<'_> {
     fn send_in(self, out: &mut Outbound, delivery: &Delivery<'_>, copies: &Copies, now_ms: u64) -> bool {
         let conn = self.conn;
         debug_assert!(!conn.is_persistent() || delivery.qos == QoS::AtMostOnce);
-        if self.window_room(out, delivery.qos) == 0 || out.is_congested() {
+        if self.window_room(out, delivery.qos) == 0 || out.is_congested() || out.is_offloaded() {
             return false;
         }
         let sent = match super::is_expired(delivery.publication.expires_at_ms, now_ms) {
@@ -121,6 +121,7 @@ impl PacedDeliveries<'_> {
                 return Err(JobNotSent::NoRoom);
             }
             let publication = &message.borrow();
+            out.reclaim_for(conn, publication);
             let delivery = Delivery { publication, qos, retain: false, subscription_ids, share: None };
             let copies = Copies::default();
             let payload = Sender::new(conn, out)

@@ -9,7 +9,7 @@ use super::payload::Payload;
 use super::sender::{Outgoing, Sender};
 use super::window::{Awaits, packet_id_of};
 use super::{Copies, Delivery, is_expired};
-use crate::outbound::{HEADER_BYTES, Outbound, Request};
+use crate::outbound::{HEADER_BYTES, Outbound, Request, packet_bytes};
 use crate::{Conn, Fence, Metric};
 
 /// Sends a persistent session's queue to its client.
@@ -92,13 +92,13 @@ impl QueuedDeliveries<'_> {
     }
 
     /// How many bytes of stored messages to read for the client; the first message may be larger. `None`: a read is under
-    /// way, or the socket is full and [`Service::wants_more`](crate::Service::wants_more) follows.
+    /// way, or the outbox has to be written first and [`Service::wants_more`](crate::Service::wants_more) follows.
     pub fn load_limit(self) -> Option<usize> {
         self.conn.with_memory(|out| {
             if out.is_closing() {
                 return None;
             }
-            if out.is_blocked() && out.has_in_flight() {
+            if (out.is_blocked() || out.is_offloaded()) && out.has_in_flight() {
                 out.cold().wants_more = true;
                 return None;
             }
@@ -171,7 +171,9 @@ fn reserve<'c>(
         return (!out.is_full(conn)).then_some(Payload::Copied);
     }
     // With nothing in flight it does not yield, or QoS 0 traffic that keeps the socket full would starve the queue.
-    if out.is_congested() && out.has_in_flight() {
+    if (out.is_congested() || out.awaits_offload(conn, packet_bytes(delivery.publication)))
+        && out.has_in_flight()
+    {
         return None;
     }
     Sender::new(conn, out).reserve(delivery, copies, Request::Deferrable)

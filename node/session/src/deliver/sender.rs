@@ -82,6 +82,7 @@ impl<'a> Sender<'a> {
         if self.out.is_closing() {
             return Err(Metric::DroppedClosed);
         }
+        self.out.reclaim_for(self.conn, delivery.publication);
         match self.try_send(delivery, copies, now_ms) {
             Some(result) => result,
             None if delivery.qos == QoS::AtMostOnce => self.send_urgently(delivery, copies, now_ms),

@@ -6,6 +6,7 @@ mod connecting;
 mod delivering;
 mod limits;
 mod memory;
+mod offloading;
 mod overload;
 mod publishing;
 mod reading;
