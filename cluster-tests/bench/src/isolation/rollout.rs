@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use cluster_tests::load::{low_priority, own_thread};
 use cluster_tests::mqtt::{self, Client, Publish, Version};
 use cluster_tests::wait;
 
@@ -44,7 +45,14 @@ impl Display for Report {
 
 /// The devices use the node, transport and protocol of `crowd`.
 pub fn run(site: Site<'_>, crowd: &Crowd) -> io::Result<Report> {
-    roll_out(site, crowd).map_err(|error| io::Error::other(format!("the rollout failed: {error}")))
+    let at_idle_priority = || {
+        // The devices' threads inherit it. Otherwise hundreds of them would starve the nodes of CPU.
+        low_priority(own_thread());
+        roll_out(site, crowd)
+    };
+    let result =
+        thread::scope(|scope| scope.spawn(at_idle_priority).join().expect("a rollout does not panic"));
+    result.map_err(|error| io::Error::other(format!("the rollout failed: {error}")))
 }
 
 fn roll_out(site: Site<'_>, crowd: &Crowd) -> mqtt::Result<Report> {
