@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Above the 5 s for which a node without a lease waits before it refuses a request.
+const TIMEOUT: Duration = Duration::from_secs(7);
 /// Nodes hash passwords at a low priority, so the nodes of other tests can starve them for seconds.
 const HASHING_TIMEOUT: Duration = Duration::from_secs(30);
 
