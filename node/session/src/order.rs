@@ -22,6 +22,11 @@ pub const UNDER_WAY_MAX_BYTES: usize = 2 << 20;
 const BULK_BYTES: usize = 32 << 10;
 /// What a publisher takes in the fair queue while it waits for its turn.
 const WAITER_BYTES: usize = 1024;
+/// An owner that buffers no more than this is still read when others have used up the memory for lagging clients. Otherwise
+/// its turns would have one publish each, and a steady publisher would fall ever further behind.
+const LIGHT_OWNER_BYTES: u64 = 4 << 10;
+/// The same for a whole tenant. Thousands of owners may wait at once, but far fewer tenants.
+const LIGHT_TENANT_BYTES: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
@@ -147,7 +152,10 @@ impl PublishOrder {
         let spare_bytes = (self.held.capacity() - self.held.len()) * size_of::<Held>();
         let waiter_bytes = if self.awaits_turn { WAITER_BYTES } else { 0 };
         reservation.resize((self.held_bytes + spare_bytes + waiter_bytes) as u64);
-        self.is_memory_short = reservation.room_at(Priority::Low) == 0;
+        let light_bytes = if conn.tenant().is_some() { LIGHT_TENANT_BYTES } else { LIGHT_OWNER_BYTES };
+        let is_light = reservation.held_by_outermost() <= light_bytes;
+        let priority = if is_light { Priority::Normal } else { Priority::Low };
+        self.is_memory_short = reservation.room_at(priority) == 0;
     }
 
     /// Takes over the overdraft of a packet that is now held. Otherwise each connection in turn could overdraw the budget.

@@ -297,6 +297,31 @@ fn held_publishes_are_charged_and_pause_reading_when_memory_is_short() {
 }
 
 #[test]
+fn the_waiting_publishes_of_others_leave_a_light_owner_several_per_turn() {
+    for (tenant, others_bytes, expected) in [
+        (None, BUDGET * 5 / 8, 4..=16),
+        (Some("calm"), BUDGET * 5 / 8, 128..=1000),
+        (None, BUDGET, 1..=1),
+        (Some("calm"), BUDGET, 1..=1),
+    ] {
+        let h = clients(1, false).remove(0);
+        if let Some(tenant) = tenant {
+            assert!(h.conn.tenant.set(Box::new(tenant.parse().expect("a name"))).is_ok());
+        }
+        let mut others = h.context.memory.reservation(Category::Inbound, &Owner::User("greedy".into()));
+        others.resize(others_bytes);
+        let mut order = PublishOrder::default();
+        while !order.blocks_reading() {
+            order.await_turn();
+            let message = publication("t", &[b'x'; 100], QoS::AtMostOnce, 0).to_message();
+            order.hold(Held { message, ticket: None, packet_id: 0, epoch: 1, link: None });
+            h.conn.backpressure().update(&mut order);
+        }
+        assert!(expected.contains(&order.held_count()), "{} beside {others_bytes} bytes", order.held_count());
+    }
+}
+
+#[test]
 fn a_client_that_does_not_read_its_answers_is_paused_early_when_memory_is_short() {
     let mut h = clients(1, false).remove(0);
     stall(&h);
