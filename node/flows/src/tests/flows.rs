@@ -89,9 +89,10 @@ async fn messages_pass_through_flows_and_not_in_circles() {
         ("loop", all, "topic:s/again"),
     ])
     .await;
-    node.publish(&message("s/1", r#"{"t": 31}"#));
-    node.publish(&message("s/1", r#"{"t": 29}"#));
+    // The match comes last, so that its row proves that `hot` has seen the others.
     node.publish(&message("x/1", r#"{"t": 99}"#));
+    node.publish(&message("s/1", r#"{"t": 29}"#));
+    node.publish(&message("s/1", r#"{"t": 31}"#));
     let mut sent = node.published.wait_for(3).await;
     sent.sort();
     assert_eq!(sent[0].0, "hot/31");
@@ -100,28 +101,35 @@ async fn messages_pass_through_flows_and_not_in_circles() {
     assert_eq!(row, json!({ "t": 31, "clientid": "c1", "id": null }));
     let passed = [("s/again", r#"{"t": 29}"#), ("s/again", r#"{"t": 31}"#)];
     assert_eq!(sent[1..], passed.map(|(topic, payload)| (topic.to_owned(), payload.to_owned())));
-    until(|| node.flows.statuses().iter().all(|(_, status)| status.waiting == 0)).await;
+    until(|| node.flows.statuses().iter().all(|(_, status)| status.waiting == 0 && status.sent > 0)).await;
     let hot = node.flows.status("hot").expect("there");
     assert_eq!((hot.received, hot.matched, hot.sent, hot.last_error), (2, 1, 1, None));
 
     // What a flow has published does not come back to it. Two flows may form a circle, which ends.
     node.set(&[("loop", all, "topic:s/again"), ("back", all, "topic:s/back")]).await;
     node.published.messages.lock().clear();
-    let mut seen = 0;
+    let (mut seen, mut hops) = (0, 0);
     node.publish(&message("s/1", "x"));
-    loop {
-        sleep(Duration::from_millis(50)).await;
-        let new = node.published.messages.lock()[seen..].to_vec();
-        if new.is_empty() {
-            break;
-        }
-        seen += new.len();
-        new.iter().for_each(|message| node.publish(message));
+    while seen - hops < 2 && hops <= 2 * 8 {
+        until(|| node.published.messages.lock().len() > seen).await;
+        let next = node.published.messages.lock()[seen].clone();
+        seen += 1;
+        hops += usize::from(next.topic().starts_with("s/"));
+        node.publish(&next);
     }
-    assert_eq!(seen, 2 * (8 + 1), "eight hops and a dead letter, in each direction");
-    let status = node.flows.status("loop").expect("there");
-    assert!(status.failed > 0 && status.last_error.is_some_and(|error| error.contains("loop")));
+    until(|| {
+        node.flows.status("loop").is_some_and(|status| status.failed > 0 && status.last_error.is_some())
+    })
+    .await;
+    assert!(
+        node.flows
+            .status("loop")
+            .and_then(|status| status.last_error)
+            .is_some_and(|error| error.contains("loop"))
+    );
     node.flows.stop().await;
+    let published = node.published.messages.lock().len();
+    assert_eq!((hops, published), (2 * 8, 2 * (8 + 1)), "eight hops and a dead letter, in each direction");
 }
 
 #[tokio::test]
