@@ -34,6 +34,13 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
+/// The bytes that `release` frees on this thread.
+pub(super) fn freed_by(release: impl FnOnce()) -> usize {
+    let before = ALLOCATED.get();
+    release();
+    before.wrapping_sub(ALLOCATED.get())
+}
+
 /// Just below a power of two: the unused capacity of a trie's nodes is allocated, but neither resident nor counted.
 const COUNT: usize = 8_000;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+use super::footprint::freed_by;
 use super::*;
 
 const FEW: usize = 16_000;
@@ -45,32 +46,38 @@ fn costs(rig: &mut Rig, mut change: impl FnMut(&mut Rig)) -> (Duration, Duration
     (quiet, frozen.saturating_sub(quiet))
 }
 
-/// The costs of a pack of takeovers spread over a state of this many sessions.
-fn of_takeovers(sessions: usize) -> (Duration, Duration) {
+/// How much longer a pack of takeovers, spread over this many sessions, takes after a freeze, and the bytes it copies.
+fn of_takeovers(sessions: usize) -> (Duration, usize) {
     let mut rig = Rig::new(1);
     for first in (0..sessions).step_by(PACK) {
         let pack = rig.pack(1, claims(first..(first + PACK).min(sessions)));
         rig.apply(&pack);
     }
     let mut turn = 0;
-    costs(&mut rig, |rig| {
+    let mut take_over = |rig: &mut Rig| {
         let pack = rig.pack(1, claims((0..PACK).map(|i| (turn * PACK + i) * 7_919 % sessions)));
         turn += 1;
         rig.apply(&pack);
-    })
+    };
+    let (_, more) = costs(&mut rig, &mut take_over);
+    let view = rig.state.freeze();
+    take_over(&mut rig);
+    // The view is now the only owner of whatever the state has copied.
+    (more, freed_by(|| drop(view)))
 }
 
 #[test]
 fn a_snapshot_does_not_delay_apply() {
-    let (few, more_of_few) = of_takeovers(FEW);
-    let (many, more_of_many) = of_takeovers(MANY);
-    println!("{FEW} sessions: {few:?}, after a freeze {more_of_few:?} more");
-    println!("{MANY} sessions: {many:?}, after a freeze {more_of_many:?} more");
-    assert!(more_of_many < BOUND, "{more_of_many:?} more after a freeze");
-    // With sixteen times the state caches miss more often, but hardly more is copied.
-    // A difference of two timings may be zero, so it counts as no less than their noise.
-    let more_of_few = more_of_few.max(few / 8);
-    assert!(more_of_many < more_of_few * 8, "{more_of_many:?} of {MANY} sessions, {more_of_few:?} of {FEW}");
+    let (_, copied_of_few) = of_takeovers(FEW);
+    let (more, copied_of_many) = of_takeovers(MANY);
+    println!("{FEW} sessions: {copied_of_few} bytes copied after a freeze");
+    println!("{MANY} sessions: {copied_of_many} bytes copied after a freeze, in {more:?}");
+    assert!(more < BOUND, "{more:?} more after a freeze");
+    // Bytes, because a ratio of times depends on the host's caches.
+    assert!(
+        copied_of_many < copied_of_few * 3,
+        "{copied_of_many} of {MANY} sessions, {copied_of_few} of {FEW}"
+    );
 }
 
 #[test]
