@@ -17,6 +17,8 @@ declare -A FILE_GROUPS=(
     [release-script]='^scripts/release$'
     # All but dist/, which the binary embeds.
     [dashboard]='^node/ui/(src/|tests/|public/|[^/]*$)'
+    # Compiled only with cfg(test).
+    [unit-tests]='^node/[^/]*/src/tests/.*[.]rs$'
     [cluster-tests]='^cluster-tests/tests/(cluster|conformance)/|^node/tests/cluster/'
     [simulation]='^cluster-tests/sim/'
     [bench]='^cluster-tests/bench/'

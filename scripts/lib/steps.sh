@@ -363,7 +363,7 @@ step ignored          everything             ignored_tests
 step build            setup                  with_huge_pages build_all
 step changed          everything             changed_tests
 step failover         cluster-tests          one_cluster
-step unit             manual                 unit_tests
+step unit             unit-tests,manual      unit_tests
 step conformance      cluster-tests          with_data_in_memory conformance
 step core             cluster-tests          core_clusters
 step background       setup                  start_background_steps
@@ -390,11 +390,11 @@ step release          cluster-tests,examples release_clusters
 step upgrade          cluster-tests          upgrade
 step compatibility    code                   compatibility
 step helm-scenarios   chart,packaging        helm_install scenarios
-step microbenchmarks  code                   microbenchmarks
-step instructions     code                   instructions
+step microbenchmarks  unit-tests             microbenchmarks
+step instructions     unit-tests             instructions
 step vendored-openssl code                   vendored_openssl
 step minimal          code                   cargo clippy --locked -p rookery --no-default-features -- -D warnings
-step sharing          code                   node/broker/valgrind/sharing
+step sharing          unit-tests             node/broker/valgrind/sharing
 step openapi          openapi                generated_clients
 step docs             everything             documentation
 step simulation       simulation             scripts/simulate 200
