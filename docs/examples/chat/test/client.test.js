@@ -3,6 +3,10 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { after, test } from 'node:test'
 import { connectAsync } from 'mqtt'
@@ -25,22 +29,24 @@ after(async () => {
   broker.kill('SIGTERM')
   await exit
 })
-/** @type {import('./chat.js').Node} */
+/** @type {Pick<import('./chat.js').Node, 'mqtt' | 'api'>} */
 const node = JSON.parse((await once(createInterface({ input: broker.stdout }), 'line'))[0]).nodes[0]
 
 /**
  * @param {string[]} args
- * @param {string} [input]
+ * @param {{ input?: string, api?: string }} [options]
  */
-async function cli(args, input) {
-  const command = spawn(String(process.env.ROOKERY_BIN), [...args, '--api', node.api], {
+async function cli(args, { input, api = node.api } = {}) {
+  const command = spawn(String(process.env.ROOKERY_BIN), [...args, '--api', api], {
     stdio: ['pipe', 'ignore', 'inherit']
   })
   command.stdin.end(input)
   assert.equal((await once(command, 'exit'))[0], 0)
 }
 
-for (const user of ['ann', 'bob', 'cat', 'a+b']) await cli(['users', 'add', user, '--password-file', '-'], password)
+for (const user of ['ann', 'bob', 'cat', 'a+b']) {
+  await cli(['users', 'add', user, '--password-file', '-'], { input: password })
+}
 await cli(['stream', 'add', STREAM, '/e/+/im/+/+', '/e/+/delivered/+'])
 const rookery = new Rookery([`http://${node.api}`])
 await rookery.call('PUT', 'rules', {
@@ -73,12 +79,12 @@ function device(org, user) {
   }
   /** @type {ChatClient | undefined} */
   let client
-  return () => {
+  return ({ mqtt } = node) => {
     client?.close()
     client = new ChatClient({ org, user, password, clientId: `${org}:${user}`, storage })
     clients.push(client)
     client.on('error', () => {})
-    client.connect([`mqtt://${node.mqtt}`])
+    client.connect([`mqtt://${mqtt}`])
     return client
   }
 }
@@ -90,8 +96,8 @@ function device(org, user) {
  * @param {number} count
  * @param {Record<string, string>} [properties]
  */
-async function publish(from, topic, count, properties) {
-  const app = await connectAsync(`mqtt://${node.mqtt}`, { protocolVersion: 5, username: from, password })
+async function publish(from, topic, count, properties, { mqtt } = node) {
+  const app = await connectAsync(`mqtt://${mqtt}`, { protocolVersion: 5, username: from, password })
   const send = () => {
     const id = crypto.randomUUID().replaceAll('-', '').slice(-13)
     const payload = Buffer.from(encodeMessage({ at: 1, from, items: [{ kind: TEXT, co: id }] }))
@@ -118,6 +124,36 @@ async function readAll(client) {
   const note = client.group('notes')
   note.send('read')
   await until(() => note.messages.at(-1)?.status === 'sent', 'the receipts are stored')
+}
+
+/**
+ * Takes a backup, and returns a function that restores it into a new node.
+ * @param {import('node:test').TestContext} context
+ */
+async function backUp(context) {
+  const folder = await mkdtemp(join(tmpdir(), 'chat-restore-'))
+  const file = join(folder, 'backup')
+  await cli(['backup', file])
+  return async () => {
+    const probe = createServer().listen(0, '127.0.0.1')
+    await once(probe, 'listening')
+    const mqtt = `127.0.0.1:${Object(probe.address()).port}`
+    await once(probe.close(), 'close')
+    const own = [`node.data_dir=${folder}/data`, `listeners.tcp.bind=${mqtt}`, 'listeners.ws.bind=']
+    own.push('api.bind=127.0.0.1:0', 'cluster.bind=127.0.0.1:0')
+    const args = ['serve', ...settings, ...own.flatMap((setting) => ['--set', setting])]
+    const restored = spawn(String(process.env.ROOKERY_BIN), args, { stdio: 'ignore' })
+    const exit = once(restored, 'exit')
+    context.after(async () => {
+      restored.kill('SIGKILL')
+      await exit
+      await rm(folder, { recursive: true })
+    })
+    const api = `unix:${folder}/data/api.sock`
+    await cli(['cluster', 'init', '--wait', '--restore', file], { api })
+    await cli(['cluster', 'status', '--wait'], { api })
+    return { mqtt, api }
+  }
 }
 
 test('a device that returns counts all unread messages of a group', async () => {
@@ -214,4 +250,84 @@ test('a receipt for a sender whose name is no topic level does not break the con
   bob.on('status', (status) => statuses.push(status))
   await readAll(bob)
   assert.deepEqual(statuses, [])
+})
+
+for (const page of ['open', 'reloaded']) {
+  /**
+   * @param {ChatClient} client
+   * @param {ReturnType<typeof device>} reload
+   * @param {typeof node} restored
+   */
+  const resume = (client, reload, restored) => {
+    if (page === 'reloaded') return reload(restored)
+    client.connect([`mqtt://${restored.mqtt}`])
+    return client
+  }
+
+  // The restored stream ends before the device's position, or has grown past it.
+  for (const count of [1, 40]) {
+    test(`after a restore, ${count} new messages come last and are unread on a page that is ${page}`, async (context) => {
+      const org = `restore-${page}-${count}`
+      const sender = device(org, 'ann')
+      const say = async (/** @type {number} */ count, at = node) => {
+        const ann = sender(at)
+        for (const conversation of [ann.direct('bob'), ann.group('lobby')]) {
+          for (let sent = 0; sent < count; sent++) conversation.send('hello')
+          await until(() => conversation.messages.every(({ status }) => status !== 'sending'), 'the outbox is empty')
+        }
+        ann.close()
+      }
+      const reload = device(org, 'bob')
+      let bob = reload()
+      const conversations = () => [bob.group('lobby'), bob.direct('ann')]
+      const ids = () => conversations().map(({ messages }) => messages.map(({ id }) => id))
+      await say(2)
+      const restore = await backUp(context)
+      await say(5)
+      await until(() => conversations().every(({ unread }) => unread === 7), 'all messages have arrived', ids)
+      const known = ids()
+      await readAll(bob)
+      bob.close()
+      const closedAt = Date.now()
+
+      const restored = await restore()
+      await until(() => Date.now() > closedAt + 1_000, 'timestamps, which have whole seconds, have advanced')
+      await say(count, restored)
+      bob = resume(bob, reload, restored)
+      await until(() => ids().every(({ length }) => length === 7 + count), 'all messages are shown', ids)
+      for (const [index, { unread }] of conversations().entries()) {
+        assert.deepEqual([ids()[index].slice(0, 7), unread], [known[index], count])
+      }
+    })
+  }
+
+  test(`after a restore, a page that is ${page} finds a direct message before its checkpoint`, async (context) => {
+    const org = `checkpoint-${page}`
+    const inbox = `/e/${org}/im/u/bob`
+    const restore = await backUp(context)
+    await publish('bob', inbox, 300)
+    const reload = device(org, 'bob')
+    const bob = reload()
+    await bob.direct('bob').load()
+    bob.close()
+    const restored = await restore()
+    await publish('cat', inbox, 1, {}, restored)
+    await publish('bob', inbox, 1_100, {}, restored)
+    await untilUnread(resume(bob, reload, restored), { 'u/cat': 1 })
+  })
+}
+
+test('a page keeps what it shows if the last message is erased while it is offline', async () => {
+  const topic = '/e/erased/im/g/lobby'
+  const bob = device('erased', 'bob')()
+  await publish('ann', topic, 3)
+  const room = bob.group('lobby')
+  await room.load()
+  bob.close()
+  const { messages } = await rookery.call('GET', `streams/${STREAM}/messages?filter=${topic}&start=earliest`)
+  await rookery.erase(messages.at(-1).offset)
+  await publish('ann', topic, 80)
+  bob.connect([`mqtt://${node.mqtt}`])
+  await untilUnread(bob, { 'g/lobby': 83 })
+  assert.equal(room.messages.length, 83)
 })

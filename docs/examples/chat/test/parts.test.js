@@ -99,9 +99,47 @@ test('cached messages are hidden behind a gap, and kept if the stream lacks them
   const messages = rows.map((row) => ({ ...row, position: row.offset }))
   const timeline = new Timeline({ messages, received: {}, read: {} })
   timeline.add(message(4, '2', 50))
-  timeline.dropOffsetsFrom(51)
-  assert.deepEqual(texts(timeline.rows(40)), ['4'])
-  assert.deepEqual(texts(timeline.rows()), ['1', '3', '2', '4'])
+  timeline.dropStaleOffsets(40, 51)
+  assert.deepEqual(texts(timeline.rows(40)), ['3', '4'])
+  assert.deepEqual(texts(timeline.rows()), ['1', '2', '3', '4'])
+})
+
+test('messages lost in a restore keep their order, and precede the new ones on whichever page those are', () => {
+  // Their IDs descend, so that only their offsets give the order.
+  const lost = [30, 20, 10].map((clock, index) => ({ ...message(clock, '2', 100 + index), at: 1 }))
+  const timeline = timelineOf([...lost, { read: { 1: lost[2].id } }])
+  timeline.markCached(0)
+  for (const [clock, offset] of [
+    [43, 101],
+    [42, 100],
+    [41, 7]
+  ]) {
+    timeline.add(message(clock, '2', offset))
+    timeline.dropStaleOffsets(offset - 1, 200)
+    assert.deepEqual(texts(timeline.rows()).slice(0, 4), ['30', '20', '10', `${clock}`])
+    assert.equal(timeline.hasReadMark('1', offset - 1), false)
+  }
+  assert.deepEqual(texts(timeline.unread('1')), ['41', '42', '43'])
+})
+
+test('the messages lost in a second restore follow those lost in the first', () => {
+  const timeline = timelineOf([message(1, '2', 10), message(2, '2', 11), { read: { 1: message(2, '2').id } }])
+  for (const entries of [[message(3, '2', 10), message(4, '2', 11)], [message(5, '2', 10)]]) {
+    timeline.markCached(0)
+    for (const entry of entries) timeline.add(entry)
+    timeline.dropStaleOffsets(0, 10 + entries.length)
+  }
+  assert.deepEqual(texts(timeline.rows()), ['1', '2', '3', '4', '5'])
+  assert.deepEqual(texts(timeline.unread('1')), ['3', '4', '5'])
+})
+
+test('a cached message that was recalled keeps its place after a direct message that arrived late', () => {
+  const recalled = { ...message(1, '1', 11), position: 11, items: [] }
+  const timeline = new Timeline({ messages: [recalled], received: {}, read: {} })
+  timeline.add({ ...message(2, '2', 12), position: 10 })
+  timeline.add({ gone: recalled.id, from: '1', position: 11, at: 1 })
+  timeline.dropStaleOffsets(0, 14)
+  assert.deepEqual(texts(timeline.rows()), ['2', undefined])
 })
 
 test('a retransmission does not move a cached message, or the read mark on it', () => {

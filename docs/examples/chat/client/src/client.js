@@ -52,6 +52,8 @@ export class ChatClient {
   #deliveries
   /** The offset before which this device has found nothing unread in the inbox. */
   #inboxCheckpoint
+  /** The time of the inbox's last record at that point. After a restore, later records lie before the offset too. */
+  #inboxCheckpointTime
   /** @type {Status} */
   #status = 'closed'
   /** @type {Map<string, Thread>} */
@@ -107,7 +109,9 @@ export class ChatClient {
     })
     this.#inbox = this.#history(`im/u/${user}`)
     this.#deliveries = this.#history(`delivered/${user}`)
-    this.#inboxCheckpoint = this.#store.readAll('checkpoint').get('inbox') ?? Number.POSITIVE_INFINITY
+    const checkpoint = this.#store.readAll('checkpoint')
+    this.#inboxCheckpoint = checkpoint.get('inbox') ?? Number.POSITIVE_INFINITY
+    this.#inboxCheckpointTime = checkpoint.get('inbox-time') ?? Number.POSITIVE_INFINITY
     for (const [key, snapshot] of this.#store.readAll('conversation')) this.#thread(key, snapshot)
     for (const { key } of this.#outbox.entries) this.#inDoubt.add(this.#thread(key).history)
   }
@@ -226,8 +230,8 @@ export class ChatClient {
   #history(name) {
     const topic = `/e/${this.#options.org}/${name}`
     /** @type {TopicHistory} */
-    const history = new TopicHistory(topic, this.#tab, this.#connection.call, (records, age) =>
-      this.#apply(history, records, age)
+    const history = new TopicHistory(topic, this.#tab, this.#connection.call, (records, age, staleFrom) =>
+      this.#apply(history, records, age, staleFrom)
     )
     this.#histories.set(topic, history)
     return history
@@ -301,7 +305,9 @@ export class ChatClient {
   #advanceCheckpoint() {
     const unread = this.#threadsOf(this.#inbox).flatMap(({ timeline }) => timeline.unread(this.#options.user))
     this.#inboxCheckpoint = unread.reduce((min, { offset = min }) => Math.min(min, offset), Number(this.#inbox.next))
+    this.#inboxCheckpointTime = this.#inbox.lastTime
     this.#store.write('checkpoint', 'inbox', this.#inboxCheckpoint)
+    this.#store.write('checkpoint', 'inbox-time', this.#inboxCheckpointTime)
   }
 
   /** @param {TopicHistory} history */
@@ -311,7 +317,8 @@ export class ChatClient {
     const threads = this.#threadsOf(history).filter(({ timeline }) => !timeline.hasReadMark(user, start))
     if (history !== this.#inbox) return threads.length > 0
     // Most direct conversations are idle, so reading back to the mark of each would always take every page.
-    return start > this.#inboxCheckpoint || threads.some(({ timeline }) => timeline.unread(user).length > 0)
+    if (start > this.#inboxCheckpoint || history.firstTime > this.#inboxCheckpointTime) return true
+    return threads.some(({ timeline }) => timeline.unread(user).length > 0)
   }
 
   /** @param {TopicHistory} history */
@@ -369,9 +376,12 @@ export class ChatClient {
    * @param {TopicHistory} history
    * @param {StreamRecord[]} records
    * @param {'old' | 'new'} age
+   * @param {number} [staleFrom]
    */
-  #apply(history, records, age) {
+  #apply(history, records, age, staleFrom) {
     if (this.#histories.get(history.topic) !== history) return
+    const changed = new Set(age === 'old' ? this.#threadsOf(history) : [])
+    if (staleFrom !== undefined) for (const { timeline } of this.#threadsOf(history)) timeline.markCached(staleFrom)
     let unstamped = 0
     for (const record of records) {
       const { key, entry } = parseDelivery(record) ?? parse(record) ?? {}
@@ -383,10 +393,11 @@ export class ChatClient {
       // A new message must not push an older one out of view.
       if (thread.timeline.add(entry) && age === 'new') thread.limit++
       if (entry.id && entry.from === this.#options.user) thread.acknowledged.delete(entry.id)
-      this.#changed(key)
+      changed.add(thread)
     }
-    for (const { timeline, conversation } of age === 'old' ? this.#threadsOf(history) : []) {
-      timeline.dropOffsetsFrom(Number(history.next))
+    const start = history.more ? Number(history.before) : 0
+    for (const { timeline, conversation } of changed) {
+      if (history !== this.#deliveries) timeline.dropStaleOffsets(start, Number(history.next))
       this.#changed(conversation.key)
     }
     if (unstamped) {

@@ -15,6 +15,10 @@ export class TopicHistory {
   more = true
   /** Whether the range reaches the live end. */
   isLive = false
+  /** When the first record of the range was stored, in Unix microseconds. */
+  firstTime = 0
+  /** Likewise for the last one. Unlike offsets, times do not go back when a backup is restored. */
+  lastTime = 0
   /** Live records that arrived while catching up. @type {StreamRecord[]} */
   #buffered = []
   /** @type {Promise<void> | undefined} */
@@ -29,7 +33,8 @@ export class TopicHistory {
    * @param {string} topic
    * @param {string} tab
    * @param {import('./connection.js').Call} call
-   * @param {(records: StreamRecord[], age: 'old' | 'new') => void} deliver may repeat records
+   * @param {(records: StreamRecord[], age: 'old' | 'new', staleFrom?: number) => void} deliver may repeat records.
+   *   Earlier deliveries from the offset `staleFrom` on may no longer be in the stream.
    */
   constructor(topic, tab, call, deliver) {
     this.topic = topic
@@ -64,6 +69,7 @@ export class TopicHistory {
       return
     }
     this.next = Math.max(this.next ?? 0, Number(record.offset) + 1)
+    this.lastTime = Math.max(this.lastTime, timeOf(record))
     this.#deliver([record], 'new')
   }
 
@@ -73,6 +79,7 @@ export class TopicHistory {
       .then(({ records, before, more }) => {
         this.before = before
         this.more = more
+        this.firstTime = timeOf(records[0])
         this.#deliver(records, 'old')
       })
       .finally(() => {
@@ -89,21 +96,32 @@ export class TopicHistory {
     if (!missed) {
       this.before = page.before
       this.more = page.more
+      this.firstTime = timeOf(page.records[0])
     }
     this.next = page.next
+    this.lastTime = Math.max(this.lastTime, timeOf(page.records.at(-1)))
     this.isLive = true
-    this.#deliver(page.records, missed ? 'new' : 'old')
+    this.#deliver(page.records, missed ? 'new' : 'old', missed?.staleFrom ?? 0)
     for (const record of this.#buffered.splice(0)) this.receive(record)
   }
 
+  /** Resolves to nothing if the range must start over, because a restore has rolled the stream back. */
   async #readMissed() {
     if (this.next === undefined) return undefined
     try {
-      return await this.#call('read', this.topic, { from: this.next })
+      const missed = await this.#call('read', this.topic, { from: this.next })
+      // A restored stream reuses offsets, so the range may have gained records.
+      const { records, before, more } = await this.#call('read', this.topic, { last: 1, before: this.next })
+      if (timeOf(records[0]) > this.lastTime) return undefined
+      // An expired record counts as the last one, but is not returned.
+      return { ...missed, staleFrom: records.length ? Number(records[0].offset) + 1 : more ? before : 0 }
     } catch (error) {
-      // After a restore, the offset can be beyond the end of the stream. The range then starts over.
+      // The offset is beyond the end of the stream.
       if (error instanceof ChatError && !isOffline(error)) return undefined
       throw error
     }
   }
 }
+
+/** @param {StreamRecord | undefined} record */
+const timeOf = (record) => Number(record?.properties.ts ?? 0)

@@ -8,7 +8,7 @@ import { ChatError } from './error.js'
  * @typedef {object} Areas
  * @property {import('./outbox.js').Pending} outbox
  * @property {import('./timeline.js').Snapshot} conversation
- * @property {number} checkpoint a stream offset
+ * @property {number} checkpoint a stream offset, or the time of a record
  */
 
 export class Store {

@@ -23,7 +23,7 @@ import { TEXT, timeOf } from './formats.js'
  * @property {Item[]} items
  * @property {number} [offset]
  * @property {number} [position]
- * @property {boolean} [isCached] known only from storage
+ * @property {boolean} [isCached] known only from storage, or from records that may be gone
  */
 /** For each user, the ID of the last message that a receipt covers. @typedef {Record<string, string>} Marks */
 /** @typedef {{ messages: Row[], received: Marks, read: Marks }} Snapshot */
@@ -74,7 +74,8 @@ export class Timeline {
     // The first record of a message counts; later ones are retransmissions. A recalled message stays recalled.
     const isFirst = offset !== undefined && offset <= (known.offset ?? Number.POSITIVE_INFINITY)
     const isRecalled = !items.length || !known.items.length
-    const kept = isFirst ? row : { ...known, position: known.position ?? position }
+    // The stream no longer has a recalled message, so the recall confirms it.
+    const kept = isFirst ? row : { ...known, position: known.position ?? position, isCached: known.isCached && !gone }
     this.#rows.set(identity(row), isRecalled ? { ...kept, items: [] } : kept)
     return false
   }
@@ -84,15 +85,27 @@ export class Timeline {
     return this.#rows.get(identity(message))
   }
 
+  /** Treats the rows from an offset on as cached, until the stream returns them again. @param {number} start */
+  markCached(start) {
+    for (const row of this.#rows.values()) if (Number(row.offset ?? row.position) >= start) row.isCached = true
+  }
+
   /**
-   * Moves cached messages that lie beyond the end of the stream to the top: their offsets are those of another stream.
-   * @param {number} end
+   * Moves cached messages whose offsets a restore has freed to just before the records that reuse them. Otherwise, new
+   * messages would land above them, and their receipts would cover those.
+   * @param {number} start of the loaded range
+   * @param {number} end of the stream
    */
-  dropOffsetsFrom(end) {
-    for (const row of this.#rows.values()) {
-      if (!row.isCached || (row.offset ?? row.position ?? -1) < end) continue
-      row.offset = undefined
-      row.position = undefined
+  dropStaleOffsets(start, end) {
+    const { rows } = this.#index
+    const stored = rows.filter(({ isCached, offset }) => !isCached && offset !== undefined)
+    const isMissing = (/** @type {Row} */ { isCached, position = -1, offset = position }) =>
+      isCached && (offset >= start || !Number.isInteger(position))
+    for (const [rank, row] of rows.filter(isMissing).entries()) {
+      const newer = Math.min(stored.find(({ at }) => at > row.at)?.position ?? end, end)
+      if (Number(row.offset) >= newer) row.offset = undefined
+      // Fractions below `newer` keep the moved rows in their order.
+      if (Number(row.position) > newer - 1) row.position = newer - 1 / (rank + 2)
       this.#cachedIndex = undefined
     }
   }
@@ -138,14 +151,15 @@ export class Timeline {
   }
 
   /**
-   * Whether the last message that a user has read is in the loaded range. A cached one may lie behind a gap.
+   * Whether the last message that a user has read is in the loaded range. A cached one may lie behind a gap, or may
+   * have been lost in a restore.
    * @param {string} user
    * @param {number} start of the loaded range
    */
   hasReadMark(user, start) {
     const { marks, arrivals } = this.#index
     const mark = marks.read.get(user)
-    return mark !== undefined && Number(arrivals.get(mark)) >= start
+    return mark !== undefined && !mark.isCached && Number(arrivals.get(mark)) >= start
   }
 
   /** The row that arrived last. @param {Row[]} rows */
