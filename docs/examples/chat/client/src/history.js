@@ -69,7 +69,7 @@ export class TopicHistory {
       return
     }
     this.next = Math.max(this.next ?? 0, Number(record.offset) + 1)
-    this.lastTime = Math.max(this.lastTime, timeOf(record))
+    this.lastTime = Math.max(this.lastTime, storedAt(record))
     this.#deliver([record], 'new')
   }
 
@@ -79,7 +79,7 @@ export class TopicHistory {
       .then(({ records, before, more }) => {
         this.before = before
         this.more = more
-        this.firstTime = timeOf(records[0])
+        this.firstTime = storedAt(records[0])
         this.#deliver(records, 'old')
       })
       .finally(() => {
@@ -96,10 +96,10 @@ export class TopicHistory {
     if (!missed) {
       this.before = page.before
       this.more = page.more
-      this.firstTime = timeOf(page.records[0])
+      this.firstTime = storedAt(page.records[0])
     }
     this.next = page.next
-    this.lastTime = Math.max(this.lastTime, timeOf(page.records.at(-1)))
+    this.lastTime = Math.max(this.lastTime, storedAt(page.records.at(-1)))
     this.isLive = true
     this.#deliver(page.records, missed ? 'new' : 'old', missed?.staleFrom ?? 0)
     for (const record of this.#buffered.splice(0)) this.receive(record)
@@ -112,16 +112,16 @@ export class TopicHistory {
       const missed = await this.#call('read', this.topic, { from: this.next })
       // A restored stream reuses offsets, so the range may have gained records.
       const { records, before, more } = await this.#call('read', this.topic, { last: 1, before: this.next })
-      if (timeOf(records[0]) > this.lastTime) return undefined
+      if (storedAt(records[0]) > this.lastTime) return undefined
       // An expired record counts as the last one, but is not returned.
       return { ...missed, staleFrom: records.length ? Number(records[0].offset) + 1 : more ? before : 0 }
     } catch (error) {
-      // The offset is beyond the end of the stream.
+      // After a restore, the offset can be beyond the end of the stream.
       if (error instanceof ChatError && !isOffline(error)) return undefined
       throw error
     }
   }
 }
 
-/** @param {StreamRecord | undefined} record */
-const timeOf = (record) => Number(record?.properties.ts ?? 0)
+/** In Unix microseconds; 0 without a record. @param {StreamRecord | undefined} record */
+const storedAt = (record) => Number(record?.properties.ts ?? 0)

@@ -74,7 +74,7 @@ export class Timeline {
     // The first record of a message counts; later ones are retransmissions. A recalled message stays recalled.
     const isFirst = offset !== undefined && offset <= (known.offset ?? Number.POSITIVE_INFINITY)
     const isRecalled = !items.length || !known.items.length
-    // The stream no longer has a recalled message, so the recall confirms it.
+    // A recalled message is erased, so only its recall shows that a restore has not lost it.
     const kept = isFirst ? row : { ...known, position: known.position ?? position, isCached: known.isCached && !gone }
     this.#rows.set(identity(row), isRecalled ? { ...kept, items: [] } : kept)
     return false
