@@ -8,9 +8,10 @@ pub const V0_1_THIRD: u32 = 15;
 pub const V0_2: u32 = 16;
 pub const V0_3: u32 = 17;
 pub const V0_4: u32 = 18;
+pub const V0_5: u32 = 19;
 
 /// The level that this build understands.
-pub const FEATURE_LEVEL: u32 = V0_4;
+pub const FEATURE_LEVEL: u32 = V0_5;
 
 /// The lowest level at which a node serves clients. Below it, a node only takes part in Raft until the level is raised,
 /// so nothing outside this crate handles older levels.
