@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 use crate::tools::repository;
 
 /// The feature level of a cluster whose nodes all run this build.
-pub const FEATURE_LEVEL: u32 = 18;
+pub const FEATURE_LEVEL: u32 = 19;
 /// The feature level of the previous release.
-pub const PREVIOUS_LEVEL: u32 = 17;
+pub const PREVIOUS_LEVEL: u32 = 18;
 /// The lowest feature level at which a node serves clients.
 pub const SERVING_LEVEL: u32 = 16;
 /// The number of kinds of items that a tenant can own.
