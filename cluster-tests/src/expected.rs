@@ -10,8 +10,6 @@ use crate::tools::repository;
 pub const FEATURE_LEVEL: u32 = 19;
 /// The feature level of the previous release.
 pub const PREVIOUS_LEVEL: u32 = 18;
-/// The lowest feature level at which a node serves clients.
-pub const SERVING_LEVEL: u32 = 16;
 /// The number of kinds of items that a tenant can own.
 pub const TENANT_ITEM_KINDS: usize = 12;
 

@@ -11,7 +11,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use broker::audit::Actor;
 use mqtt::Tenant;
-use server::Node;
 use state::ApiCredential;
 
 use super::token::AdminToken;
@@ -103,16 +102,13 @@ impl Admission {
     }
 
     /// What `apply` checks again. `None`: the state has no part in this admission.
-    pub fn credential(&self, node: &Node) -> Option<ApiCredential> {
-        let checks_tokens =
-            || node.member().is_some_and(|member| member.broker.state().cluster().checks_tenant_tokens());
+    pub fn credential(&self) -> Option<ApiCredential> {
         match self {
             Self::Unauthenticated | Self::Socket | Self::Token { .. } => None,
-            Self::Identity(identity) if checks_tokens() => {
+            Self::Identity(identity) => {
                 let tenant = identity.tenant.as_ref()?.name().into();
                 Some(ApiCredential::TenantToken { tenant, issued_at_ms: identity.issued_at_ms })
             }
-            Self::Identity(_) => None,
             Self::Open => Some(ApiCredential::NoKeys),
             Self::Key { name, secret, .. } => {
                 Some(ApiCredential::Key { name: name.as_str().into(), revision: secret.revision() })

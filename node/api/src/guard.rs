@@ -225,7 +225,7 @@ impl Guard {
                 fence::refusal(&self.node, route).into_response()
             }
             (Ok(caller), _) => {
-                let credential = caller.admission.credential(&self.node);
+                let credential = caller.admission.credential();
                 let late_refusal = Arc::new(OnceLock::new());
                 let body = recheck_after(body, &self.node, &caller, &late_refusal);
                 parts.extensions.insert(caller);

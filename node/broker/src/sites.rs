@@ -96,9 +96,7 @@ impl SiteLinks {
         }
         let is_contested = {
             let state = self.node.state();
-            if !state.cluster().has_site_links()
-                || !state.sites().has_room(&site, &client_id, state.cluster())
-            {
+            if !state.sites().has_room(&site, &client_id, state.cluster()) {
                 return None;
             }
             state.sessions().owner(&client_id).is_some()

@@ -13,9 +13,9 @@ pub const V0_5: u32 = 19;
 /// The level that this build understands.
 pub const FEATURE_LEVEL: u32 = V0_5;
 
-/// The lowest level at which a node serves clients. Below it, a node only takes part in Raft until the level is raised,
-/// so nothing outside this crate handles older levels.
-pub const SERVING_LEVEL: u32 = V0_2;
+/// The lowest level at which a node serves clients: that of the previous release. Below it, a node only takes part in Raft
+/// until the level is raised, so nothing outside this crate handles older levels.
+pub const SERVING_LEVEL: u32 = V0_4;
 
 /// Data of a development build whose level lies between those of two releases. Replaying it by the rules of the earlier
 /// release could lose messages.

@@ -7,8 +7,13 @@ use cluster_tests::expected;
 fn the_black_box_tests_expect_the_constants_of_this_build() {
     let fix = "update cluster-tests/src/expected.rs";
     assert_eq!(expected::FEATURE_LEVEL, state::FEATURE_LEVEL, "{fix}");
-    assert_eq!(expected::SERVING_LEVEL, state::SERVING_LEVEL, "{fix}");
     assert_eq!(expected::TENANT_ITEM_KINDS, state::TenantItem::ALL.len(), "{fix}");
+}
+
+#[test]
+fn the_serving_floor_is_the_level_of_the_previous_release() {
+    let fix = "raise SERVING_LEVEL, and delete the gates that it makes redundant";
+    assert_eq!(state::SERVING_LEVEL, expected::PREVIOUS_LEVEL, "{fix}");
 }
 
 #[test]

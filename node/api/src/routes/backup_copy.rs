@@ -36,12 +36,6 @@ pub async fn copy(
     Body(CopyRequest { items_base64 }): Body<CopyRequest>,
 ) -> Reply<()> {
     let member = member_of(&node)?;
-    if !member.broker.state().cluster().can_archive() {
-        return Err(ApiError::new(
-            ErrorKind::Conflict,
-            "a member runs an older release; finish the upgrade first",
-        ));
-    }
     check_bounds("items_base64", &items_base64.len(), &(0..=BATCH_MAX))?;
     let decode = |item: &String| Command::decode(&STANDARD.decode(item).ok()?).ok();
     let items: Vec<Command> =
@@ -63,18 +57,6 @@ fn overtaken(stream: &str) -> ApiError {
         ErrorKind::Unsafe,
         format!("the stream {stream:?} has newer messages than the copy expects"),
     )
-}
-
-/// The condition for `apply` to check. Until all members support that, this node checks it instead, which leaves a short race.
-fn enforceable(member: &Member, stream: &str, expected_offset: Option<u64>) -> Result<Option<u64>, ApiError> {
-    let state = member.broker.state();
-    if state.cluster().has_conditional_appends() {
-        return Ok(expected_offset);
-    }
-    match (expected_offset, state.streams().get(stream)) {
-        (Some(offset), Some(live)) if offset != live.offsets().end => Err(overtaken(stream)),
-        _ => Ok(None),
-    }
 }
 
 async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> Result<(), ApiError> {
@@ -145,7 +127,6 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
             check_name(name).map_err(ApiError::invalid)?;
             let count = messages.len() as u64;
             let messages = messages.into_iter().map(adopt).collect::<Result<_, _>>()?;
-            let expected_offset = enforceable(member, name, expected_offset)?;
             let appended = async {
                 let appended = broker.node.append_to_sink(sink.clone(), messages, expected_offset).await;
                 appended.map_err(|error| match error {

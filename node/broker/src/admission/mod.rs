@@ -205,7 +205,6 @@ impl StateAdmission {
     /// because the views of two would keep overwriting each other.
     pub(crate) fn grant_credit(&self) {
         let is_due = self.node.may_acknowledge()
-            && self.node.state().cluster().checks_state_growth()
             && self.node.is_chosen_for("state-credit")
             && self.grants.permit().is_some();
         if !is_due {
@@ -223,7 +222,7 @@ impl StateAdmission {
         }
     }
 
-    /// Reserves for a batch of users: for all of them or for none. Below feature level 18, nothing else checks them.
+    /// Reserves for a batch of users: for all of them or for none.
     ///
     /// # Errors
     /// The smallest node lacks the memory.

@@ -63,7 +63,7 @@ impl Backlogs {
             if self.queue_budget.is_exhausted() { room.max(self.queue_budget.bytes()) } else { room };
         let state = node.state();
         let cluster = state.cluster();
-        (cluster.can_spill() && !cluster.pressure().disk && written_bytes_max > 0).then(|| SpillRules {
+        (!cluster.pressure().disk && written_bytes_max > 0).then(|| SpillRules {
             stalled_since_ms: cluster.clock_ms().saturating_sub(STALLED_MS),
             copies_max: if state.settings().has_backlog_quotas() { 1 } else { COPIES_MAX },
             referenced_bytes_max: self.disk_budget() / REFERENCED_DIVISOR,

@@ -47,7 +47,7 @@ impl Flushes {
     /// Calls `resume` when `node` has answered, after [`FLUSH_TIMEOUT`], or when this node's epoch has ended.
     pub(crate) fn request(self: &Arc<Self>, node: NodeId, client: Arc<str>, resume: Resume) {
         let this = self.clone();
-        let client = self.node.state().cluster().can_flush_clients().then_some(client);
+        let client = Some(client);
         self.node.log.submit(Proposal::of_node(Command::Flush { node, client }), move |result| {
             let Ok(applied) = result else { return resume() };
             let index = applied.at.index;

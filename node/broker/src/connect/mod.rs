@@ -179,7 +179,7 @@ impl ConnectHandler {
             login: Some(self.log_ins.login_of(conn, &client, self.node.date_ms())),
             policy: self.log_ins.conflict_policy(),
             seen: Some(seen),
-            credential: revision.filter(|_| self.node.log.checks_credentials()),
+            credential: revision,
             client,
         };
         PendingConnect {

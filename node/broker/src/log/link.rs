@@ -44,10 +44,9 @@ impl LogLink {
         }
     }
 
-    /// Whether another node is up, and all nodes confirm a barrier at once. Older releases wait for their next renewal.
-    fn has_prompt_peers(&self) -> bool {
-        let state = self.state.read();
-        state.cluster().checks_credentials() && state.cluster().live_nodes().any(|(node, ..)| node != self.me)
+    /// Whether another node is up.
+    fn has_live_peers(&self) -> bool {
+        self.state.read().cluster().live_nodes().any(|(node, ..)| node != self.me)
     }
 }
 
@@ -74,7 +73,7 @@ impl Load for LogLink {
 impl Link for LogLink {
     fn confirmation(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if !self.has_prompt_peers() {
+            if !self.has_live_peers() {
                 return;
             }
             let (sender, confirmed) = oneshot::channel::<()>();

@@ -59,8 +59,8 @@ pub struct Log {
     index: Arc<IndexLock>,
     /// The pacer, for work that takes its turn before it has a command. See [`Sponsor::Paid`] and [`in_turn`].
     pub(crate) pacer: Arc<Pacer>,
-    /// See [`Cluster::checks_credentials`].
-    checks_credentials: AtomicBool,
+    /// Below the serving level, the only changes are an operator's drains, which every member must understand.
+    has_serving_level: AtomicBool,
 }
 
 /// What a command holds of the window until it is applied.
@@ -98,7 +98,7 @@ impl Log {
             is_stopping: AtomicBool::new(false),
         });
         let pacer = Pacer::new(link.clone(), Resource::Log, waits, runtime);
-        Self { link, index: index.clone(), pacer, checks_credentials: AtomicBool::new(false) }
+        Self { link, index: index.clone(), pacer, has_serving_level: AtomicBool::new(false) }
     }
 
     /// A command that changes nothing. Once it is applied, so is everything that reached the proposer before it.
@@ -123,7 +123,7 @@ impl Log {
         };
         // 2. The credential, which `apply` checks again.
         if let Some(credential) = credential
-            && self.checks_credentials()
+            && self.has_serving_level.load(Ordering::Acquire)
         {
             command = Command::Authorized { credential, command: Box::new(command) };
         }
@@ -166,10 +166,10 @@ impl Log {
         if let Some(permit) = self.pacer.try_permit(cost, ticket.sequence.as_ref()) {
             return Ok(Charge::Own(permit));
         }
-        match command {
-            Command::Release(release) if !self.announce(release) => Ok(Charge::Own(self.pacer.charge(cost))),
-            _ => Err(ticket),
+        if let Command::Release(release) = command {
+            self.announce(release);
         }
+        Err(ticket)
     }
 
     fn cost_of(&self, command: &Command) -> Cost {
@@ -207,24 +207,19 @@ impl Log {
     }
 
     /// A takeover or the end of this epoch may overtake a release that waits. That must neither publish a discarded will
-    /// [MQTT-3.14.4-3] nor lose a new expiry interval, so these go ahead. Returns whether the release may wait.
-    pub(crate) fn announce(&self, release: &Release) -> bool {
+    /// [MQTT-3.14.4-3] nor lose a new expiry interval, so these go ahead.
+    pub(crate) fn announce(&self, release: &Release) {
         let Release { ref client, incarnation, will, expiry_s, .. } = *release;
         let state = self.link.state.read();
         let sessions = state.sessions();
         let discards_will = will == WillFate::Discard && sessions.has_will(client);
         let expiry_s = expiry_s.filter(|new| sessions.client(client).is_some_and(|old| old.expiry_s != *new));
-        let is_supported = state.cluster().can_announce_releases();
         drop(state);
-        if !discards_will && expiry_s.is_none() {
-            return true;
-        }
-        if is_supported {
+        if discards_will || expiry_s.is_some() {
             let command =
                 Command::Disconnecting { client: client.clone(), incarnation, discards_will, expiry_s };
             self.submit(Proposal::of_node(command), drop);
         }
-        is_supported
     }
 
     fn send_in_turn(
@@ -268,8 +263,8 @@ impl Log {
     /// Submits an operator's command, and returns its outcome once every live node has applied it.
     pub(crate) async fn change(&self, command: Command) -> Result<Outcome, ChangeFailed> {
         let level = self.link.state.read().cluster().feature_level();
-        // The proposer would only abandon it. Below the serving level that is right, because a new cluster is just starting.
-        if (state::SERVING_LEVEL..state::FEATURE_LEVEL).contains(&level) {
+        // The proposer would only abandon it. At level 0 that is right, because a new cluster is just starting.
+        if (1..state::FEATURE_LEVEL).contains(&level) {
             command.encode_for(level)?;
         }
         let applied = self.submit_and_wait(Sponsor::Operator, command).await?;
@@ -337,7 +332,7 @@ impl Log {
     /// See [`Propose::set_feature_level`].
     pub(crate) fn follow_feature_level(&self, cluster: &Cluster) {
         self.link.proposer.set_feature_level(cluster.feature_level());
-        self.checks_credentials.store(cluster.checks_credentials(), Ordering::Release);
+        self.has_serving_level.store(cluster.feature_level() >= state::SERVING_LEVEL, Ordering::Release);
     }
 
     /// Commands that still wait for their turn from an earlier epoch are abandoned.
@@ -348,11 +343,6 @@ impl Log {
     /// Call this when a planned stop begins.
     pub(crate) fn lift_backpressure(&self) {
         self.link.is_stopping.store(true, Ordering::Release);
-    }
-
-    /// Whether commands may carry a credential.
-    pub(crate) fn checks_credentials(&self) -> bool {
-        self.checks_credentials.load(Ordering::Acquire)
     }
 
     /// Whether commands that can be refused should be.

@@ -190,10 +190,7 @@ impl Publisher {
         if position.as_ref().is_some_and(RunPosition::follows_refusal) {
             return answer(Ok(held_back()));
         }
-        let run = match position {
-            Some(position) if self.node.state().cluster().has_publish_runs() => Some(position.run),
-            _ => None,
-        };
+        let run = position.map(|position| position.run);
         let publication = message.borrow();
         let candidate = Candidate { publication: &publication, request: None, user: None, skipped: &[] };
         let Admitted { reserved, or_refuse, has_sinks, .. } = match self.admit_to_log(candidate) {
@@ -207,13 +204,11 @@ impl Publisher {
         let (message, command) = self.delayed.command(&message.borrow(), None, None).unwrap_or_else(|| {
             // It is shared, not copied.
             let mut skipped = self.rejecting_flows(&message.borrow());
-            if novelty == Novelty::Restored && self.node.state().cluster().can_skip_sinks() {
+            if novelty == Novelty::Restored {
                 skipped.push(Sink::ALL_DECLARED.into());
             }
             let link = match novelty {
-                Novelty::Linked(position) if self.node.state().cluster().has_site_links() => {
-                    Some(Box::new(LinkedPublish::Down { position }))
-                }
+                Novelty::Linked(position) => Some(Box::new(LinkedPublish::Down { position })),
                 _ => None,
             };
             let publish = Publish { or_refuse, skipped, run, link, ..Publish::new(Arc::clone(&message)) };

@@ -230,7 +230,7 @@ async fn a_command_that_waits_is_abandoned_with_its_epoch() {
 
 #[tokio::test]
 async fn a_change_of_a_later_release_reports_the_upgrade_and_is_not_proposed() {
-    let bench = Bench::of_release(1, state::SERVING_LEVEL).await;
+    let bench = Bench::of_release(1, state::release::V0_2).await;
     let purged = bench.broker(A).disconnect.purge_session("c").await;
     assert!(matches!(purged, Err(ChangeFailed::UpgradeInProgress(_))), "{purged:?}");
     assert!(bench.waiting(A).is_empty());

@@ -210,16 +210,6 @@ async fn a_withheld_backlog_larger_than_the_window_blocks_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn denied_messages_are_dropped_until_every_node_can_withhold() {
-    let mut fleet = Fleet::start(None, state::release::V0_3).await;
-    fleet.allow("comands").await;
-    fleet.publish(COMMANDS, 2);
-    fleet.quiesce().await;
-    assert_eq!(fleet.session().queued, 0);
-    assert_eq!(fleet.publisher.conn.context().counters.get(session::Metric::DroppedDenied), 2);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_typo_beside_a_group_rule_keeps_the_subscription() {
     let mut fleet = Fleet::start(None, FEATURE_LEVEL).await;
     // As a member of a group named "commands", the truck would be allowed.

@@ -58,11 +58,7 @@ fn location_of(config: &ArchiveConfig) -> u32 {
 async fn announce_location(member: &Member, location: u32) {
     let mut ticks = env::ticks(INTERVAL);
     while !member.is_retired() {
-        let is_due = {
-            let state = member.broker.state();
-            let cluster = state.cluster();
-            cluster.has_identity() && cluster.identity().location_of(member.id()) != Some(location)
-        };
+        let is_due = member.broker.state().cluster().identity().location_of(member.id()) != Some(location);
         if is_due && member.broker.node.may_acknowledge() {
             // The next tick repeats it if it fails.
             let _ = member.broker.node.log.change_identity(IdentityCommand::Locate(location)).await;
@@ -167,10 +163,8 @@ pub(super) struct Archiver<'a> {
 
 impl<'a> Archiver<'a> {
     async fn lead(member: &'a Member, archive: &'a Archive, config: &'a ArchiveConfig) {
-        // Until then the date is unknown, or a member may not understand the reports.
-        while !(state_of(member).is_retired
-            || member.broker.node.may_acknowledge() && member.broker.state().cluster().can_archive())
-        {
+        // Until then the date is unknown.
+        while !(state_of(member).is_retired || member.broker.node.may_acknowledge()) {
             tokio::time::sleep(INTERVAL / 10).await;
         }
         let this = Self {
@@ -284,10 +278,7 @@ impl<'a> Archiver<'a> {
         let newest = self.head.lock().as_ref().map(|head| (head.number, head.writer));
         let Some((segment, writer)) = newest else { return };
         let position = ArchivePosition { location: self.location, segment, writer };
-        let is_due = {
-            let state = self.member.broker.state();
-            state.cluster().has_identity() && state.cluster().identity().position != Some(position)
-        };
+        let is_due = self.member.broker.state().cluster().identity().position != Some(position);
         if is_due {
             let _ = self.member.broker.node.log.change_identity(IdentityCommand::Advance(position)).await;
         }

@@ -47,15 +47,14 @@ impl<'a> Ownership<'a> {
         self.archiver.member.broker.state().cluster().identity().clone()
     }
 
-    /// Commits this leader's token, as soon as the feature level allows it.
+    /// Commits this leader's token, once.
     pub async fn register(&mut self) -> Result<()> {
         let member = self.archiver.member;
         let role = member.role();
         if role == ClusterRole::Drill {
             return Err(self.refuse(DRILL));
         }
-        let has_identity = member.broker.state().cluster().has_identity();
-        if self.token != 0 || !has_identity {
+        if self.token != 0 {
             return Ok(());
         }
         if role == ClusterRole::Retired {

@@ -13,7 +13,6 @@ use flows::{
 use futures::future::{BoxFuture, join, join_all};
 use mqtt::Message;
 use parking_lot::Mutex;
-use state::release::V0_4;
 use state::shared::{key_of, key_of_node};
 use state::{
     Epoch, FlowAction, FlowCommand, FlowLetter, FlowPlacement, NodeId, State, Unchanged, flow_queue,
@@ -140,9 +139,9 @@ impl Queues {
         let all = self.0.routings.lock().clone().into_iter();
         let outdated = all.filter_map(|(flow, Routing { flow_id, filters, policy, .. })| {
             let state = self.0.broker.state();
-            let dedup_window_ms = policy.dedup_window_ms.filter(|_| state.cluster().has_bridges());
-            // A trimmed queue has no limit here, so that a burst is not refused. Older releases could not trim it.
-            let is_unlimited = policy.drops_oldest && state.cluster().feature_level() >= V0_4;
+            let dedup_window_ms = policy.dedup_window_ms;
+            // A trimmed queue has no limit here, so that a burst is not refused.
+            let is_unlimited = policy.drops_oldest;
             let max_bytes = if is_unlimited { u64::MAX } else { self.0.max_bytes };
             // Limits are not compared: nodes may be configured with different ones.
             let differs = |queue: &state::WorkQueue| {
@@ -160,9 +159,6 @@ impl Queues {
 
     /// The ID and policy of each flow that drops its oldest messages.
     pub(super) fn dropping_flows(&self) -> BTreeMap<Arc<str>, (u64, QueuePolicy)> {
-        if !self.0.broker.state().cluster().has_bridges() {
-            return BTreeMap::new();
-        }
         let routings = self.0.routings.lock();
         let dropping = routings.iter().filter(|(_, routing)| routing.policy.drops_oldest);
         dropping.map(|(flow, routing)| (flow.clone(), (routing.flow_id, routing.policy))).collect()
@@ -215,9 +211,6 @@ impl Queues {
         let me = self.0.broker.node.id();
         let state = self.0.broker.state();
         let cluster = state.cluster();
-        if !cluster.can_move_flows() {
-            return Vec::new();
-        }
         let live = cluster.live_nodes().map(|(node, epoch, _)| (node, epoch));
         let mut others: Vec<_> =
             live.filter(|(node, _)| *node != me && cluster.draining(*node).is_none()).collect();
@@ -280,7 +273,7 @@ impl Queues {
         feed: state::FeedId,
         finished: Vec<std::ops::Range<state::Size>>,
     ) {
-        if finished.is_empty() || !self.0.broker.state().cluster().finishes_out_of_order() {
+        if finished.is_empty() {
             return;
         }
         let queues = self.0.broker.flow_queues.clone();

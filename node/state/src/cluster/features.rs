@@ -6,7 +6,8 @@
 //! such command.
 //!
 //! Nodes replay old log entries from different snapshots, so `apply` keeps the behavior of every release. Each rule that
-//! a [release](crate::release) changed has a predicate here, and nothing else in this crate compares levels.
+//! a [release](crate::release) changed has a predicate here, and nothing else in this crate compares levels. A predicate is
+//! public only while its release is above the [serving level](crate::SERVING_LEVEL).
 
 use super::Cluster;
 use crate::NodeId;
@@ -107,7 +108,7 @@ impl Cluster {
 
     /// The backlogs of offline and slow consumers are in the message store.
     #[inline]
-    pub fn has_store(&self) -> bool {
+    pub(crate) fn has_store(&self) -> bool {
         self.feature_level >= V0_1_THIRD
     }
 
@@ -216,7 +217,7 @@ impl Cluster {
 
     /// Claims and API changes carry their credential, and `apply` refuses one that is revoked or banned.
     #[inline]
-    pub fn checks_credentials(&self) -> bool {
+    pub(crate) fn checks_credentials(&self) -> bool {
         self.feature_level >= V0_3
     }
 
@@ -264,61 +265,14 @@ impl Cluster {
 
     /// A tenant owns flows and ACL rules, and its removal leaves nothing behind.
     #[inline]
-    pub fn has_tenant_registry(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// A release can be announced by [`Command::Disconnecting`](crate::Command::Disconnecting).
-    #[inline]
-    pub fn can_announce_releases(&self) -> bool {
+    pub(crate) fn has_tenant_registry(&self) -> bool {
         self.feature_level >= V0_3
     }
 
     /// Bridged messages have IDs of their own, and a flow's queue can deduplicate and drop its oldest.
     #[inline]
-    pub fn has_bridges(&self) -> bool {
+    pub(crate) fn has_bridges(&self) -> bool {
         self.feature_level >= V0_3
-    }
-
-    /// The cluster can be archived, and messages can be [copied back](crate::Command::Append).
-    #[inline]
-    pub fn can_archive(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// [`Command::Append`](crate::Command::Append) can be conditional on a stream's next offset.
-    #[inline]
-    pub fn has_conditional_appends(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
-    /// A session's queue can be [purged](crate::Command::PurgeSession).
-    #[inline]
-    pub fn can_purge_sessions(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// Passwords can be [rotated](crate::Change::RotateUsers) with a grace period.
-    #[inline]
-    pub fn can_rotate_passwords(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// Every node takes the cursor of a listing of users or groups as a position in the order of names.
-    #[inline]
-    pub fn sorts_names(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// Queued messages can be [spilled](crate::Command::Spill) to the message store.
-    #[inline]
-    pub fn can_spill(&self) -> bool {
-        self.feature_level >= V0_3
-    }
-
-    /// The state has the cluster's [identity](crate::ClusterIdentity).
-    pub fn has_identity(&self) -> bool {
-        self.feature_level >= V0_4
     }
 
     /// A session remembers a digest of each unreleased QoS 2 publish of its client.
@@ -333,17 +287,12 @@ impl Cluster {
     }
 
     /// A publish can be part of a [run](crate::Publish::run).
-    pub fn has_publish_runs(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
-    /// Sites can [link](crate::Sites) to this cluster, and its own bridges record the positions that they receive.
-    pub fn has_site_links(&self) -> bool {
+    pub(crate) fn has_publish_runs(&self) -> bool {
         self.feature_level >= V0_4
     }
 
     /// A flow can [finish](crate::FlowCommand::finished) messages out of order.
-    pub fn finishes_out_of_order(&self) -> bool {
+    pub(crate) fn finishes_out_of_order(&self) -> bool {
         self.feature_level >= V0_4
     }
 
@@ -354,7 +303,7 @@ impl Cluster {
     }
 
     /// A publish can bypass [all streams and work queues](crate::Sink::ALL_DECLARED).
-    pub fn can_skip_sinks(&self) -> bool {
+    pub(crate) fn can_skip_sinks(&self) -> bool {
         self.feature_level >= V0_4
     }
 
@@ -364,18 +313,13 @@ impl Cluster {
     }
 
     /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
-    pub fn can_move_flows(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
-    /// [`Command::Flush`](crate::Command::Flush) can name a client.
-    pub fn can_flush_clients(&self) -> bool {
+    pub(crate) fn can_move_flows(&self) -> bool {
         self.feature_level >= V0_4
     }
 
     /// API changes can carry a [tenant's token](crate::ApiCredential::TenantToken).
     #[inline]
-    pub fn checks_tenant_tokens(&self) -> bool {
+    pub(crate) fn checks_tenant_tokens(&self) -> bool {
         self.feature_level >= V0_4
     }
 
@@ -397,7 +341,7 @@ impl Cluster {
 
     /// `apply` enforces memory quotas and the [state credit](crate::CreditLimits).
     #[inline]
-    pub fn checks_state_growth(&self) -> bool {
+    pub(crate) fn checks_state_growth(&self) -> bool {
         self.feature_level >= V0_4
     }
 }

@@ -45,10 +45,7 @@ async fn connect(name: &'static str, role: Role, stage: &mut Stage) -> Client {
     loop {
         stage.pause(10, 400).await;
         let node = stage.any_node();
-        // A cluster that is still forming would fall back to plain MQTT.
-        let member = stage.world.machine(node).member();
-        let has_links = member.is_some_and(|member| member.broker.state().cluster().has_site_links());
-        if has_links && let Some(client) = Client::connect(name, node, &options, None, stage).await {
+        if let Some(client) = Client::connect(name, node, &options, None, stage).await {
             return client;
         }
     }

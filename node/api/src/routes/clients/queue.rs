@@ -18,7 +18,7 @@ use crate::caller::Caller;
 use crate::clients::{QueuePage, QueuedInfo};
 use crate::error::ApiError;
 use crate::inquiry::{PageBudget, Question, ask};
-use crate::members::{member_of, require_upgrade, wait_committed};
+use crate::members::{member_of, wait_committed};
 use crate::messages::Purged;
 use crate::request::{Query, Reply, page_limit, run_to_completion};
 use crate::tenancy::{Name, View};
@@ -46,7 +46,6 @@ pub async fn purge(
 ) -> Reply<Purged> {
     refuse_flow_queue(&id)?;
     let member = member_of(&node)?;
-    require_upgrade(&member, state::Cluster::can_purge_sessions, "purging a session's queue")?;
     if !member.broker.state().sessions().client(&id).ok_or_else(|| no_such_client(&id))?.persistent {
         let what = format!("{id:?} has a clean session: kick the client to discard its queue");
         return Err(ApiError::new(ErrorKind::Conflict, what));

@@ -182,7 +182,6 @@ pub async fn remove(
     Name(name): Name,
 ) -> Reply<()> {
     run_to_completion(async move {
-        // A cluster without the flow may be too old for the command.
         stored(&node, &name)?;
         tenant::authorize_stored(&node, &caller, &name)?;
         let removed = Change::RemoveFlow { name: name.as_str().into() };

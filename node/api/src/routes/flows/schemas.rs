@@ -210,7 +210,6 @@ pub async fn remove(
     Path(name): Path<String>,
 ) -> Reply<()> {
     run_to_completion(async move {
-        // A cluster without the schema may be too old for the command.
         let descriptor_set = stored(&node, &name)?;
         let flows = Users::of(&node).await?.info(&name, &descriptor_set).flows;
         if !flows.is_empty() {

@@ -3,7 +3,6 @@
 use flows::{Definition, split_name};
 use server::{Member, Node};
 
-use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::guard::forbidden;
@@ -34,11 +33,6 @@ pub(in crate::routes) fn authorize_stored(node: &Node, caller: &Caller, name: &s
 pub(super) fn check(member: &Member, caller: &Caller, name: &str, text: &str) -> Result<(), ApiError> {
     let (Some(tenant), _) = split_name(name) else { return Ok(()) };
     ensure_declared(member, tenant.name())?;
-    // An older node would apply its filters to the topics outside the tenant.
-    if !member.broker.state().cluster().has_tenant_registry() {
-        let what = "a flow can belong to a tenant once all nodes run this release: finish the upgrade first";
-        return Err(ApiError::new(ErrorKind::Conflict, what));
-    }
     if caller.admission.tenant().is_some() && text.len() > DEFINITION_BYTES_MAX {
         let what = format!(
             "a tenant's key may store {DEFINITION_BYTES_MAX} bytes per flow, and this has {}",

@@ -25,11 +25,9 @@ pub async fn page<T: Clone>(
     find: for<'a> fn(&'a Settings, &str) -> Option<&'a T>,
 ) -> (Vec<(Arc<str>, T)>, Option<String>) {
     let (broker, view, limit) = (member.broker.clone(), view.clone(), page_limit(limit));
-    // During an upgrade, the next page may come from a node that knows only the storage order, and no mark.
-    let mark = if broker.state().cluster().sorts_names() { STORAGE_ORDER } else { "" };
     let is_sorted = match &cursor {
-        Some(cursor) => !cursor.starts_with(mark),
-        None => !mark.is_empty() && count(broker.state().settings()) <= SORTED_MAX,
+        Some(cursor) => !cursor.starts_with(STORAGE_ORDER),
+        None => count(broker.state().settings()) <= SORTED_MAX,
     };
     let names = env::blocking(move || {
         let (state, is_visible) = (|| broker.state(), |name: &str| view.has_name(name));
@@ -37,7 +35,8 @@ pub async fn page<T: Clone>(
             let after = cursor.map(|name| if is_visible(&name) { name } else { view.name(name) });
             return sorted_settings(state, table, &after.unwrap_or_default(), limit, &is_visible);
         }
-        let (mut names, mut after) = (Vec::new(), cursor.map(|cursor| cursor[mark.len()..].to_owned()));
+        let (mut names, mut after) =
+            (Vec::new(), cursor.map(|cursor| cursor[STORAGE_ORDER.len()..].to_owned()));
         let mut keep = |name: &str| {
             names.push(name.to_owned());
             names.len() < limit
@@ -50,7 +49,7 @@ pub async fn page<T: Clone>(
         names
     })
     .await;
-    let mark = if is_sorted { "" } else { mark };
+    let mark = if is_sorted { "" } else { STORAGE_ORDER };
     let next = names.last().filter(|_| names.len() == limit).map(|last| format!("{mark}{last}"));
     let item =
         |name: String| find(member.broker.state().settings(), &name).cloned().map(|item| (name.into(), item));

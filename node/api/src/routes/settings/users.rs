@@ -16,7 +16,7 @@ use super::{change, first_user, namesakes};
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::members::{member_of, require_upgrade};
+use crate::members::member_of;
 use crate::request::{Body, Paging, Query, Reply, check_bounds, run_to_completion};
 use crate::routes::settings::names;
 use crate::settings::{LOCKED_HASH, USERNAME_MAX_BYTES, UserInfo, UserPage, UserRequest};
@@ -125,7 +125,6 @@ fn challenge_of(user: &User) -> Option<(Vec<u8>, u32)> {
 
 /// The change that rotates these users, unless it would lock out clients during the grace period.
 pub(super) fn rotation(member: &Member, users: UserBatch, grace_s: u64) -> Result<Change, ApiError> {
-    require_upgrade(member, state::Cluster::can_rotate_passwords, "a grace period")?;
     check_bounds("grace_s", &grace_s, &(0..=GRACE_MAX_S))?;
     for (name, user) in users.iter() {
         let Some(current) = member.broker.state().settings().user(name).cloned() else { continue };

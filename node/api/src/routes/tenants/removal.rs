@@ -89,9 +89,7 @@ impl Removal {
             tokio::time::timeout(DELETION_TIMEOUT, self.delete_all()).await.map_err(unfinished)??;
         }
         self.ensure_empty().await?;
-        let has_registry = self.member.broker.state().cluster().has_tenant_registry();
-        let at_ms = if has_registry { env::wall_ms() } else { 0 };
-        self.commit(Change::RemoveTenant { tenant: self.tenant.clone(), at_ms }).await?;
+        self.commit(Change::RemoveTenant { tenant: self.tenant.clone(), at_ms: env::wall_ms() }).await?;
         // Something may have been created between the check and the commit.
         let checked = self.ensure_empty().await;
         if checked.is_err() {

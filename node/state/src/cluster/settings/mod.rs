@@ -160,7 +160,7 @@ pub enum Change {
     },
     RemoveTenant {
         tenant: Tenant,
-        /// The proposer's wall clock; 0 before [`Cluster::has_tenant_registry`](crate::Cluster::has_tenant_registry).
+        /// The proposer's wall clock; 0 in commands of release 0.2.
         at_ms: u64,
     },
     /// As `SetRules`, for a tenant's own rules.
