@@ -38,8 +38,7 @@ impl Copies {
         let answers = join_all(answers).await.into_iter().flatten();
         let (own, has_messages) = (group.replica.recheck().await, group.replica.has_messages());
         let reports = answers.map(|(node, answer)| {
-            // An older release acknowledges a snapshot only after it has tried to fetch the messages.
-            let completeness = answer.completeness.map_or(Completeness::Complete, Completeness::from);
+            let completeness = answer.completeness.map(Completeness::from).unwrap_or_default();
             let needs_snapshot = answer.applied.is_some() && answer.applied < status.purged;
             match completeness {
                 _ if !has_messages => (node, Completeness::Complete),

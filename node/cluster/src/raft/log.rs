@@ -86,7 +86,7 @@ impl RaftLog {
     /// Queues a change and waits until it is durable.
     async fn durably(&self, change: impl FnOnce(Flushed) -> io::Result<()>) -> io::Result<()> {
         let (tx, rx) = tokio::sync::oneshot::channel();
-        let pending = self.writes.begin(None);
+        let pending = self.writes.begin();
         change(Box::new(move |result| {
             drop(pending);
             // The waiter is gone only if its task was cancelled.
@@ -199,7 +199,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             return Ok(());
         };
         let asked_for = self.newest_asked_for(&entries);
-        let pending = self.writes.begin(Some(first));
+        let pending = self.writes.begin();
         let flushed = move |result: io::Result<()>| {
             drop(pending);
             let is_stored = result.is_ok();

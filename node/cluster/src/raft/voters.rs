@@ -21,9 +21,6 @@ use super::voting_rules::{self, Peer};
 
 /// Pause between two requests to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A leader of an older release does not say how many voters it expects. But learners that have caught up get their
-/// vote quickly, so a node waits only this long for it.
-const OLD_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The inputs of the voting rules: the health and the zone of each member, and the size of a cluster being founded.
 pub struct VoterTracker {
@@ -36,15 +33,6 @@ pub struct VoterTracker {
     zones: Mutex<BTreeMap<NodeId, String>>,
     /// [`super::NodeConfig::founders`], until those vote.
     founders: AtomicUsize,
-}
-
-/// The leader's answer to how many voters it expects.
-enum ExpectedVoters {
-    Expected(usize),
-    /// The leader is of an older release, which does not say.
-    NotReported,
-    /// There is no leader, or it does not answer.
-    NoAnswer,
 }
 
 /// The last committed membership, as this node knows it.
@@ -82,18 +70,10 @@ impl VoterTracker {
     /// continue after the loss of any node. `report` is called with what the node waits for, for operators.
     pub async fn wait_for_expected(&self, report: impl Fn(String)) {
         let mut changes = ServerWatch::new(&self.group.raft);
-        let deadline = env::now() + OLD_LEADER_TIMEOUT;
         loop {
-            let answer = self.ask_expected_voters().await;
+            let expected = self.ask_expected_voters().await;
             changes.update();
-            let committed = self.committed();
-            let expected = match answer {
-                ExpectedVoters::Expected(voters) => Some(voters),
-                ExpectedVoters::NotReported if env::now() >= deadline => return,
-                ExpectedVoters::NotReported => Some(voting_rules::voters_among(committed.members, 3)),
-                ExpectedVoters::NoAnswer => None,
-            };
-            let Some(why) = waits_for(committed, expected) else { return };
+            let Some(why) = waits_for(self.committed(), expected) else { return };
             report(why);
             drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
         }
@@ -132,19 +112,14 @@ impl VoterTracker {
         voters.chain(status.learners.iter().map(|m| peer(m.node, false))).collect()
     }
 
-    async fn ask_expected_voters(&self) -> ExpectedVoters {
-        let Some(leader) = self.group.leader() else { return ExpectedVoters::NoAnswer };
+    /// `None`: there is no leader, or it does not answer.
+    async fn ask_expected_voters(&self) -> Option<usize> {
+        let leader = self.group.leader()?;
         if leader == self.group.me {
-            return self.expected_voters(leader).map_or(ExpectedVoters::NoAnswer, ExpectedVoters::Expected);
+            return self.expected_voters(leader);
         }
-        let Some(channel) = self.group.channels.consensus(leader) else { return ExpectedVoters::NoAnswer };
-        match probe::ask(channel).await {
-            Ok(hello) if hello.expected_voters > 0 => {
-                ExpectedVoters::Expected(hello.expected_voters as usize)
-            }
-            Ok(hello) if hello.leader == leader => ExpectedVoters::NotReported,
-            _ => ExpectedVoters::NoAnswer,
-        }
+        let hello = probe::ask(self.group.channels.consensus(leader)?).await.ok()?;
+        (hello.expected_voters > 0).then_some(hello.expected_voters as usize)
     }
 
     fn committed(&self) -> Committed {

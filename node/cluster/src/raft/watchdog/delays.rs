@@ -25,8 +25,6 @@ pub enum Stage {
 pub struct Delay {
     pub stage: Stage,
     pub ms: u64,
-    /// The first log entry that it holds up, if any.
-    pub(super) index: Option<LogIndex>,
 }
 
 impl fmt::Display for Delay {
@@ -46,8 +44,8 @@ pub struct WriteTimer(Arc<Mutex<Writes>>);
 
 #[derive(Default)]
 struct Writes {
-    /// Start time and first log entry of each pending write.
-    pending: VecDeque<(u64, Option<LogIndex>)>,
+    /// Start time of each pending write.
+    pending: VecDeque<u64>,
     slowest_ms: u64,
 }
 
@@ -56,15 +54,15 @@ struct Writes {
 pub struct PendingWrite(WriteTimer);
 
 impl WriteTimer {
-    pub fn begin(&self, index: Option<LogIndex>) -> PendingWrite {
+    pub fn begin(&self) -> PendingWrite {
         let now_ms = env::boot_ms();
-        self.0.lock().pending.push_back((now_ms, index));
+        self.0.lock().pending.push_back(now_ms);
         PendingWrite(self.clone())
     }
 
     pub(super) fn delay(&self, stage: Stage, now_ms: u64) -> Option<Delay> {
-        let (since_ms, index) = *self.0.lock().pending.front()?;
-        Some(Delay { stage, ms: now_ms.saturating_sub(since_ms), index })
+        let since_ms = *self.0.lock().pending.front()?;
+        Some(Delay { stage, ms: now_ms.saturating_sub(since_ms) })
     }
 
     /// The latency of the slowest write that has completed since the last call.
@@ -77,7 +75,7 @@ impl Drop for PendingWrite {
     fn drop(&mut self) {
         let now_ms = env::boot_ms();
         let mut writes = self.0.0.lock();
-        if let Some((since_ms, _)) = writes.pending.pop_front() {
+        if let Some(since_ms) = writes.pending.pop_front() {
             writes.slowest_ms = writes.slowest_ms.max(now_ms.saturating_sub(since_ms));
         }
     }
@@ -102,7 +100,7 @@ impl ApplyLag {
         }
         self.commits.retain(|(_, index)| *index > applied);
         let (since_ms, _) = self.commits.front()?;
-        Some(Delay { stage: Stage::Apply, ms: now_ms.saturating_sub(*since_ms), index: Some(applied + 1) })
+        Some(Delay { stage: Stage::Apply, ms: now_ms.saturating_sub(*since_ms) })
     }
 }
 
@@ -140,12 +138,12 @@ mod tests {
     #[test]
     fn the_oldest_pending_write_determines_the_delay() {
         let timer = WriteTimer::default();
-        let oldest = || timer.delay(Stage::LogWrite, env::boot_ms()).and_then(|delay| delay.index);
-        let first = timer.begin(Some(1));
-        let second = timer.begin(Some(2));
-        assert_eq!(oldest(), Some(1));
+        let oldest = || timer.delay(Stage::LogWrite, 1_000).map(|delay| delay.ms);
+        let (first, second) = (timer.begin(), timer.begin());
+        timer.0.lock().pending = [100, 400].into();
+        assert_eq!(oldest(), Some(900));
         drop(first);
-        assert_eq!(oldest(), Some(2));
+        assert_eq!(oldest(), Some(600));
         drop(second);
         assert_eq!(oldest(), None);
     }

@@ -112,7 +112,7 @@ impl Watchdog {
 
     /// Hold the guard while a new epoch is persisted. Without an epoch, a leader cannot propose anything.
     pub fn time_epoch_write(&self) -> PendingWrite {
-        self.epoch_writes.begin(None)
+        self.epoch_writes.begin()
     }
 
     pub(super) fn record_append(&self, now_ms: u64) {

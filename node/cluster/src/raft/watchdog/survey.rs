@@ -10,14 +10,14 @@ use rookery_proto::consensus::watchdog_client::WatchdogClient;
 use rookery_proto::consensus::watchdog_server::{Watchdog as Service, WatchdogServer};
 use rookery_proto::consensus::{ProbeRequest, ProbeResponse};
 use state::NodeId;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use util::env;
 
 use super::rules::{PeerReport, Survey};
 use super::{Delay, Watchdog};
 use crate::peer::PeerId;
+use crate::raft;
 use crate::raft::group::Group;
-use crate::raft::{self, probe};
 
 /// Least time limit for checking a link, which takes two round trips.
 const MIN_LINK_TIMEOUT: Duration = Duration::from_millis(400);
@@ -25,8 +25,6 @@ const MIN_LINK_TIMEOUT: Duration = Duration::from_millis(400);
 const REPORT_TIMEOUTS: u32 = 2;
 /// The same for a leader without fast links to a quorum: the reports that would replace it arrive over its slow links.
 const SLOW_REPORT_TIMEOUTS: u32 = 5;
-/// Assumed for a peer of the previous release, which reports no delay, milliseconds.
-const LEGACY_DELAY_MS: u64 = 250;
 
 /// Surveys the other voters. Only a leader has them check their links.
 pub(super) async fn run(
@@ -50,39 +48,27 @@ pub(super) async fn run(
     let reports = voters.iter().filter(|node| **node != group.me).map(|node| async {
         tokio::select! {
             biased;
-            report = report(group, *node, &members, delay) => report,
+            report = report(group, *node, &members) => report,
             () = deadline.clone() => None,
         }
     });
     let (links, reports) = tokio::join!(links.clone(), join_all(reports));
     let mut peers: Vec<PeerReport> = reports.into_iter().flatten().collect();
-    let responders: BTreeSet<NodeId> = peers.iter().map(|peer| peer.node).collect();
     for peer in &mut peers {
         peer.lag = status.followers.iter().find(|f| f.node == peer.node).map_or(0, |f| f.lag);
-        // The previous release does not check links. Voters that respond presumably reach each other.
-        if peer.links.is_empty() {
-            peer.links.clone_from(&responders);
-        }
     }
     Survey { voters: voters.clone(), delay_ms: delay.map_or(0, |delay| delay.ms), links, overdue, peers }
 }
 
-async fn report(group: &Group, node: NodeId, members: &[NodeId], own: Option<Delay>) -> Option<PeerReport> {
+async fn report(group: &Group, node: NodeId, members: &[NodeId]) -> Option<PeerReport> {
     let request = ProbeRequest { check_links: members.to_vec(), call_back: false };
-    let (delay_ms, links) = match call(group, node, request, SLOW_REPORT_TIMEOUTS * link_timeout(group)).await
-    {
-        Ok(response) => (response.delay_ms, response.links.into_iter().collect()),
-        Err(Code::Unimplemented) => (legacy_delay_ms(group, node, own).await?, BTreeSet::new()),
-        Err(_) => return None,
-    };
-    Some(PeerReport { node, delay_ms, links, lag: 0 })
-}
-
-/// A peer of the previous release counts as faster only if it has applied the entry on which this node is stalled.
-async fn legacy_delay_ms(group: &Group, node: NodeId, own: Option<Delay>) -> Option<u64> {
-    let Some(own) = own else { return Some(LEGACY_DELAY_MS) };
-    let applied = probe::ask_member(&group.channels, node).await?.applied?;
-    (applied >= own.index?).then_some(LEGACY_DELAY_MS)
+    let response = call(group, node, request, SLOW_REPORT_TIMEOUTS * link_timeout(group)).await?;
+    Some(PeerReport {
+        node,
+        delay_ms: response.delay_ms,
+        links: response.links.into_iter().collect(),
+        lag: 0,
+    })
 }
 
 /// This node, and those of `members` that it can call and that can call it.
@@ -95,7 +81,7 @@ async fn check_links(group: &Group, members: &[NodeId], timeout: Duration) -> BT
 }
 
 async fn responds(group: &Group, node: NodeId, request: ProbeRequest, timeout: Duration) -> bool {
-    matches!(call(group, node, request, timeout).await, Ok(_) | Err(Code::Unimplemented))
+    call(group, node, request, timeout).await.is_some()
 }
 
 async fn call(
@@ -103,10 +89,10 @@ async fn call(
     node: NodeId,
     request: ProbeRequest,
     timeout: Duration,
-) -> Result<ProbeResponse, Code> {
-    let mut client = WatchdogClient::new(group.channels.consensus(node).ok_or(Code::Unavailable)?);
+) -> Option<ProbeResponse> {
+    let mut client = WatchdogClient::new(group.channels.consensus(node)?);
     let response = tokio::time::timeout(timeout, client.probe(request)).await;
-    response.map_err(|_| Code::DeadlineExceeded)?.map(Response::into_inner).map_err(|status| status.code())
+    response.ok()?.ok().map(Response::into_inner)
 }
 
 /// Grows with the election timeout, which operators raise for long links.
