@@ -19,7 +19,6 @@ pub async fn run(command: ApiKeyCommand, format: Format) -> Result<(), Failure> 
         }
         ApiKeyCommand::Add { api, name, role, topic, r#for } => {
             let for_s = r#for.map(|time| time.as_secs().max(1));
-            // Also in the body, which an older node rejects instead of creating an unlimited key.
             let tenant = api.api.tenant.as_ref().map(ToString::to_string);
             let request = ApiKeyRequest { name, role, topic, tenant, for_s };
             let made: NewApiKey = Api::new(api.api).post(PATH, &request).await?;

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use api::keys::Me;
 use api::{ErrorBody, ErrorKind, Readiness};
 use auth::BadSetting;
 use axum::body::{Body, BodyDataStream, to_bytes};
@@ -23,7 +22,7 @@ use util::open_enum::OpenEnum;
 use super::endpoint::{Client, Endpoint};
 use super::exit::{Exit, Failure};
 use super::local::{self, Candidate};
-use super::{out, sinks, warnings};
+use super::{out, warnings};
 
 /// Largest response body, bytes.
 const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
@@ -43,8 +42,6 @@ pub struct Api {
     found: OnceLock<Option<NodeEndpoint>>,
     /// The socket of a node that this user has no permission to open.
     denied: OnceLock<PathBuf>,
-    /// Set once the node has shown that it supports tenants.
-    has_tenants: OnceLock<()>,
     timeout: Duration,
 }
 
@@ -63,13 +60,7 @@ impl From<Endpoint> for NodeEndpoint {
 impl Api {
     pub fn new(endpoint: impl Into<Endpoint>) -> Self {
         let given = endpoint.into().into();
-        Self {
-            given,
-            found: OnceLock::new(),
-            denied: OnceLock::new(),
-            has_tenants: OnceLock::new(),
-            timeout: TIMEOUT,
-        }
+        Self { given, found: OnceLock::new(), denied: OnceLock::new(), timeout: TIMEOUT }
     }
 
     /// Sets the timeout of requests.
@@ -87,23 +78,10 @@ impl Api {
         Self::new(self.node().await.endpoint.without_tenant())
     }
 
-    /// Adds the tenant to a path. An older node may ignore it and act on the whole cluster, so the node is probed first.
-    async fn confined(&self, way: &NodeEndpoint, path: &str) -> Result<String, Failure> {
-        let Some(tenant) = self.tenant() else { return Ok(path.to_owned()) };
-        if self.has_tenants.get().is_none() {
-            let probe = format!("/api/v1/me?tenant={tenant}");
-            let (status, answer) = self.send(way, Method::GET, &probe, Body::empty()).await?;
-            if !status.is_success() {
-                return Err(self.failure(way, status, &answer));
-            }
-            let me: Me = serde_json::from_slice(&answer).map_err(|_| way.unexpected_response(status))?;
-            // Without a role, the request itself is refused.
-            if me.role.is_some() && me.tenant.is_none() {
-                return Err(sinks::unsupported("--tenant"));
-            }
-            let _ = self.has_tenants.set(());
-        }
-        Ok(format!("{path}{}tenant={tenant}", if path.contains('?') { '&' } else { '?' }))
+    /// Adds the tenant to a path.
+    fn confined(&self, path: &str) -> String {
+        let Some(tenant) = self.tenant() else { return path.to_owned() };
+        format!("{path}{}tenant={tenant}", if path.contains('?') { '&' } else { '?' })
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
@@ -157,13 +135,13 @@ impl Api {
     /// Streams the response to a GET, which may be large.
     pub async fn download(&self, path: &str) -> Result<Download, Failure> {
         let way = self.node().await;
-        let request = way.request(Method::GET, &self.confined(way, path).await?, Body::empty())?;
+        let request = way.request(Method::GET, &self.confined(path), Body::empty())?;
         let answer = tokio::time::timeout(self.timeout, way.client()?.request(request)).await;
         let response = answer.map_err(|_| self.timed_out(way))?.map_err(|error| way.unreachable(&error))?;
         let (parts, body) = response.into_parts();
         if !parts.status.is_success() {
             let bytes = to_bytes(body, MAX_ANSWER_BYTES).await.map_err(|error| way.unreachable(&error))?;
-            return Err(self.failure(way, parts.status, &bytes));
+            return Err(self.failure(way, path, parts.status, &bytes));
         }
         warn_if_stale(way, path, &parts.headers);
         Ok(Download { body: body.into_data_stream(), from: way.endpoint.address().to_owned() })
@@ -202,11 +180,11 @@ impl Api {
             );
             return Err(Failure::new(Exit::Unhealthy, what));
         }
-        let (status, bytes) = self.send(way, method, &self.confined(way, path).await?, body).await?;
+        let (status, bytes) = self.send(way, method, &self.confined(path), body).await?;
         if status.is_success() {
             return Ok((way, status, bytes));
         }
-        Err(self.failure(way, status, &bytes))
+        Err(self.failure(way, path, status, &bytes))
     }
 
     /// The node to ask. If the user named none: the default address, or if that does not answer or requires a key or
@@ -242,11 +220,17 @@ impl Api {
     }
 
     /// Turns an error response into a failure.
-    fn failure(&self, way: &NodeEndpoint, status: StatusCode, answer: &[u8]) -> Failure {
+    fn failure(&self, way: &NodeEndpoint, path: &str, status: StatusCode, answer: &[u8]) -> Failure {
         let Ok(ErrorBody { error }) = serde_json::from_slice(answer) else {
             return way.unexpected_response(status);
         };
         let mut message = error.message;
+        if lacks_route(path, &message) {
+            // Not a usage error: the command succeeds after the upgrade, and the Helm job retries it until then.
+            let what =
+                "the node runs a version that does not support this command: upgrade all members first";
+            return Failure::new(Exit::Error, what);
+        }
         if let (OpenEnum::Known(ErrorKind::Unauthenticated), Some(denied)) = (&error.code, self.denied.get())
         {
             let _ =
@@ -385,6 +369,13 @@ impl Download {
     }
 }
 
+/// Whether an error's `message` means that the node is older than this program. A path with an empty name has no route either.
+fn lacks_route(path: &str, message: &str) -> bool {
+    let path = path.split_once('?').map_or(path, |(path, _)| path);
+    matches!(message, "no such endpoint" | "method not allowed for this endpoint")
+        && !path.split('/').skip(1).any(str::is_empty)
+}
+
 /// Percent-encodes `text` for a path segment or a query value.
 pub fn escape(text: &str) -> String {
     use std::fmt::Write as _;
@@ -431,5 +422,13 @@ mod tests {
         assert_eq!(failure.exit, Exit::Unhealthy, "{failure}");
         assert_eq!(exit("not an address").await, Exit::Usage);
         assert_eq!(exit("unix:/nonexistent/api.sock").await, Exit::Unhealthy);
+    }
+
+    #[test]
+    fn only_a_missing_route_asks_for_an_upgrade() {
+        assert!(lacks_route("/api/v1/novelties?filter=a//b", "no such endpoint"));
+        assert!(!lacks_route("/api/v1/users/ann", "no such user"));
+        assert!(!lacks_route("/api/v1/users/", "no such endpoint"));
+        assert!(!lacks_route("/api/v1/users//quotas", "no such endpoint"));
     }
 }

@@ -167,14 +167,7 @@ pub(super) async fn init_from_backup(
     }
     let path = match role {
         RestoreAs::Successor => "/api/v1/cluster/restore",
-        RestoreAs::Drill => {
-            // An older node ignores the parameter, and would run the flows.
-            let archive: serde_json::Value = api.get("/api/v1/archive").await?;
-            if archive.get("role").is_none() {
-                return Err(Failure::new(Exit::Error, "this node is too old for --drill; upgrade it"));
-            }
-            "/api/v1/cluster/restore?drill=true"
-        }
+        RestoreAs::Drill => "/api/v1/cluster/restore?drill=true",
     };
     let untimed = Api::new(node).with_timeout(Duration::MAX);
     let status = follow_startup(&api, untimed.upload(path, backup::to_restore(file).await?)).await?;

@@ -4,7 +4,7 @@ use api::delayed::{DelayedCleared, DelayedInfo};
 
 use super::args::{DelayedCommand, Format};
 use super::client::{Api, escape};
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::listing::{list, query};
 use super::{out, units};
 
@@ -30,13 +30,8 @@ pub async fn run(command: DelayedCommand, format: Format) -> Result<(), Failure>
                 [("user", user.as_deref()), ("client", client.as_deref()), ("filter", filter.as_deref())];
             let (api, path) = (Api::new(api.api), query("/api/v1/delayed", &selection));
             if out::will_prompt(yes) {
-                let count = match api.delete(&format!("{path}&dry_run=true")).await {
-                    Ok(DelayedCleared { cancelled }) => format!(" ({cancelled})"),
-                    // An older release rejects the parameter.
-                    Err(failure) if failure.exit == Exit::Usage => String::new(),
-                    Err(failure) => return Err(failure),
-                };
-                out::confirm(&format!("Discard all delayed messages that match{count}?"), yes)?;
+                let DelayedCleared { cancelled } = api.delete(&format!("{path}&dry_run=true")).await?;
+                out::confirm(&format!("Discard all delayed messages that match ({cancelled})?"), yes)?;
             }
             let cleared: DelayedCleared = api.delete(&path).await?;
             out::say(&format!("delayed messages cancelled: {}", cleared.cancelled));

@@ -91,8 +91,6 @@ mod tests {
             listener("n1", "wss://n1:4/mqtt"),
             listener("n2", "mqtt://n2:1"),
             listener("n2", "wss://n2:2/mqtt"),
-            // An older node reports no URL.
-            listener("n3", ""),
         ]);
         for (node, has_certificate, expected) in [
             ("n1", false, Some("mqtts://n1:3")),

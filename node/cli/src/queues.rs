@@ -15,7 +15,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::Failure;
 use super::listing::{PAGE, ensure_complete, list};
-use super::sinks::{describe_duplicates, explain_unknown_option, explain_unknown_route};
+use super::sinks::describe_duplicates;
 use super::{out, retained, units};
 
 const QUEUES: &str = "/api/v1/queues";
@@ -32,9 +32,8 @@ pub async fn run(command: QueueCommand, format: Format) -> Result<(), Failure> {
     match command {
         QueueCommand::Add { api, name, options, replace } => {
             let (api, path, request) = (Api::new(api.api), path(&name), request(name, options));
-            let queue =
-                if replace { api.put(&path, &request).await } else { api.post(QUEUES, &request).await };
-            let queue: QueueInfo = queue.map_err(explain_unknown_option)?;
+            let queue: QueueInfo =
+                if replace { api.put(&path, &request).await? } else { api.post(QUEUES, &request).await? };
             let (name, filters) = (&queue.name, out::printable(&queue.filters.join(", ")));
             out::say(&format!(
                 "the work queue {name} enqueues {filters}; workers subscribe to $worker/{name}/# and complete a \
@@ -75,9 +74,7 @@ pub async fn run(command: QueueCommand, format: Format) -> Result<(), Failure> {
             out::say(&format!("removed the work queue {name}; jobs and dead letters discarded: {purged}"));
             out::done(format, &out::Removed { removed: name })
         }
-        QueueCommand::Jobs(command) => {
-            run_jobs(command, format).await.map_err(|failure| explain_unknown_route(failure, "`queue jobs`"))
-        }
+        QueueCommand::Jobs(command) => run_jobs(command, format).await,
         QueueCommand::Dead(command) => run_dead(command, format).await,
     }
 }
@@ -334,7 +331,7 @@ mod tests {
         let request = request(name, options);
         assert_eq!(request, minimal);
         let sent = serde_json::to_string(&request).expect("valid");
-        assert!(sent.ends_with(r#""max_bytes":1073741824}"#), "older nodes refuse other fields: {sent}");
+        assert!(sent.ends_with(r#""max_bytes":1073741824}"#), "{sent}");
     }
 
     #[test]

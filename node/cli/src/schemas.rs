@@ -10,16 +10,11 @@ use state::limits::SCHEMA_BYTES_MAX;
 use super::args::{Format, SchemaCommand};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
-use super::sinks::explain_unknown_route;
 use super::{out, units};
 
 const SCHEMAS: &str = "/api/v1/schemas";
 
 pub async fn run(command: SchemaCommand, format: Format) -> Result<(), Failure> {
-    execute(command, format).await.map_err(|failure| explain_unknown_route(failure, "schemas"))
-}
-
-async fn execute(command: SchemaCommand, format: Format) -> Result<(), Failure> {
     match command {
         SchemaCommand::Ls(api) => {
             let SchemaList { schemas } = Api::new(api.api).get(SCHEMAS).await?;

@@ -14,7 +14,7 @@ use super::backup::shown_time;
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{PAGE, ensure_complete, query};
-use super::sinks::{describe_duplicates, explain_unknown_option};
+use super::sinks::describe_duplicates;
 use super::{out, retained, units};
 
 const STREAMS: &str = "/api/v1/streams";
@@ -58,9 +58,8 @@ pub async fn run(command: StreamCommand, format: Format) -> Result<(), Failure> 
                         .map_or(Ok(()), |question| out::confirm(&question, yes))?,
                 }
             }
-            let stream =
-                if replace { api.put(&path, &request).await } else { api.post(STREAMS, &request).await };
-            let stream: StreamInfo = stream.map_err(explain_unknown_option)?;
+            let stream: StreamInfo =
+                if replace { api.put(&path, &request).await? } else { api.post(STREAMS, &request).await? };
             let (name, filters) = (&stream.name, out::printable(&stream.filters.join(", ")));
             out::say(&format!(
                 "the stream {name} records {filters}; subscribe to $reader/{name}@earliest/# to replay it"

@@ -11,7 +11,6 @@ use super::client::Api;
 use super::exit::{Exit, Failure};
 use super::listing::list;
 use super::progress::repeat_while_shrinking;
-use super::sinks::explain_unknown_route;
 use super::{out, units, users};
 
 const TENANTS: &str = "/api/v1/tenants";
@@ -48,10 +47,6 @@ impl ReportedQuotas {
 }
 
 pub async fn run(command: TenantsCommand, format: Format) -> Result<(), Failure> {
-    execute(command, format).await.map_err(|failure| explain_unknown_route(failure, "tenants"))
-}
-
-async fn execute(command: TenantsCommand, format: Format) -> Result<(), Failure> {
     match command {
         TenantsCommand::Add { api, name, quotas } => {
             let quotas = changed(Quotas::default(), quotas);
@@ -101,11 +96,10 @@ async fn execute(command: TenantsCommand, format: Format) -> Result<(), Failure>
 /// Shows a user's quotas, after changing those that are given.
 pub async fn of_user(api: &Api, name: &str, quotas: QuotaArgs, format: Format) -> Result<(), Failure> {
     let path = format!("{}/quotas", users::path(name));
-    let explain = |failure: Failure| explain_unknown_route(failure, "quotas");
     let user: UserQuotas = if quotas == QuotaArgs::default() {
-        api.get(&path).await.map_err(explain)?
+        api.get(&path).await?
     } else {
-        let old: ReportedUser = api.get(&path).await.map_err(explain)?;
+        let old: ReportedUser = api.get(&path).await?;
         api.put(&path, &old.own.changed(quotas)).await?
     };
     out::show(format, &user, |user| {

@@ -27,25 +27,18 @@ pub struct ApplyLock<'a> {
 }
 
 impl<'a> ApplyLock<'a> {
-    /// Waits for the lock. `None`: some node is too old to have one.
-    pub async fn acquire(api: &'a Api) -> Result<Option<Self>, Failure> {
+    /// Waits for the lock.
+    pub async fn acquire(api: &'a Api) -> Result<Self, Failure> {
         let path = format!("/api/v1/apply-lock/{:016x}", env::random_u64());
         let deadline = env::now() + ACQUIRE_TIMEOUT;
         let mut is_waiting = false;
         loop {
             let sent_ms = env::boot_ms();
             let Err(failure) = api.post::<()>(&path, &()).await else {
-                return Ok(Some(Self { api, path, renewed_ms: Cell::new(sent_ms) }));
+                return Ok(Self { api, path, renewed_ms: Cell::new(sent_ms) });
             };
-            match failure.exit {
-                Exit::Unsafe => {}
-                // An older node lacks the route, which it reports to a tenant's key as forbidden. A newer one refuses
-                // until the upgrade is finished.
-                Exit::NotFound | Exit::Unauthorized | Exit::Error => {
-                    out::say(&format!("warning: cannot lock out concurrent runs: {failure}"));
-                    return Ok(None);
-                }
-                _ => return Err(failure),
+            if failure.exit != Exit::Unsafe {
+                return Err(failure);
             }
             if env::now() >= deadline {
                 let message = format!(

@@ -74,7 +74,7 @@ pub async fn apply(args: ApplyArgs, format: Format) -> Result<(), Failure> {
     let plan = planner::plan(&api, &args, role, &source, &wanted);
     // Before planning, so that the plan starts from the complete result of the previous run.
     let needs_lock = !args.dry_run && role == Some(Role::Admin);
-    let lock = if needs_lock { ApplyLock::acquire(&api).await? } else { None };
+    let lock = if needs_lock { Some(ApplyLock::acquire(&api).await?) } else { None };
     let run = Box::pin(async { carry_out(plan.await?, &api, lock.as_ref(), &args, format).await });
     match &lock {
         Some(lock) => lock.hold_during(run).await,

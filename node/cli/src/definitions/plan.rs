@@ -15,7 +15,6 @@ use crate::args::ApplyArgs;
 use crate::client::Api;
 use crate::exit::{Exit, Failure};
 use crate::out;
-use crate::sinks::explain_unknown_option;
 
 /// The changes that make the cluster match a definitions file.
 #[derive(Serialize, JsonSchema)]
@@ -113,7 +112,7 @@ impl Step {
             if let Some(lock) = lock {
                 lock.ensure_held().await?;
             }
-            request.execute(api).await.map_err(explain_unknown_option)?;
+            request.execute(api).await?;
         }
         Ok(())
     }

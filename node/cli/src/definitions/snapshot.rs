@@ -16,10 +16,9 @@ use super::request::path;
 use crate::client::Api;
 use crate::exit::{Exit, Failure};
 use crate::listing::list;
-use crate::sinks::explain_unknown_route;
 use crate::{rules, users};
 
-/// Reads only the selected sections: a cluster may have millions of users, and an older node lacks some routes.
+/// Reads only the selected sections: a cluster may have millions of users.
 pub async fn read(
     api: &Api,
     tenant: Option<Tenant>,
@@ -42,8 +41,7 @@ pub async fn read(
         }
     }
     if needs(Section::UserQuotas) {
-        let users = list::<UserQuotas>(api, "/api/v1/user-quotas?", 0).await;
-        let users = users.map_err(|failure| explain_unknown_route(failure, "listing user quotas"))?.items;
+        let users = list::<UserQuotas>(api, "/api/v1/user-quotas?", 0).await?.items;
         snapshot.user_quotas =
             Some(users.into_iter().map(|user| (user.name, QuotaTable(user.own.into()))).collect());
     }

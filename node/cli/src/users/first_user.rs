@@ -19,13 +19,9 @@ impl FirstUser {
     /// `None`: the cluster already has users.
     pub async fn check(api: &Api) -> Result<Option<Self>, Failure> {
         let page: UserPage = api.get("/api/v1/users?limit=1").await?;
-        // A tenant may have no users although the cluster does.
-        if !page.users.is_empty() || (api.tenant().is_some() && page.first_user.is_none()) {
-            return Ok(None);
-        }
-        let unknown = || FirstUserImpact { unanswered: vec!["older nodes".to_owned()], ..Default::default() };
+        let Some(impact) = page.first_user else { return Ok(None) };
         let acl: RuleList = api.cluster_wide().await.get(rules::PATH).await?;
-        Ok(Some(Self { impact: page.first_user.unwrap_or_else(unknown), has_rules: !acl.rules.is_empty() }))
+        Ok(Some(Self { impact, has_rules: !acl.rules.is_empty() }))
     }
 
     /// Whether the ACL would switch to denying by default on some node.
