@@ -149,7 +149,6 @@ mod tests {
     use mqtt::{Message, QoS};
     use state::limits::{NodeLimits, QueueLimits};
     use state::{Claim, Claimant, Command, NodeInfo, Pack, Publish, Start, StoredOptions, Subscription};
-    use util::fixture::first_format;
 
     fn header() -> Header {
         Header {
@@ -204,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_backup_is_read_as_the_first_release_wrote_it() {
-        for (_, kept) in first_format("backup.hex", &[("backup".to_owned(), backup(&header()))]) {
+        for (_, kept) in util::fixture::read("format-1/backup.hex") {
             let read = Backup::open(kept.as_slice()).expect("a backup");
             assert_eq!(read.header(), &header());
             let contents = read.contents().expect("whole");

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use util::wire::{self, Malformed};
 
-use super::fields::{Extensible, FIELDS_LEVEL, FieldError, Fields, take_fields};
+use super::fields::{Extensible, FieldError, Fields, take_fields};
 use super::pack::PackError;
 use super::v1;
 use crate::{Change, Command, FEATURE_LEVEL, release};
@@ -55,12 +55,12 @@ impl Command {
         }
     }
 
-    /// Encodes it for a cluster at [`FEATURE_LEVEL`]. Without optional fields, the bytes are the same at every level.
+    /// Encodes it for a cluster at [`FEATURE_LEVEL`].
     pub fn encode(&self) -> Vec<u8> {
         self.encode_for(FEATURE_LEVEL).expect("this build understands its own commands")
     }
 
-    /// Encodes it so that every member of a cluster at `level` can apply it.
+    /// Encodes it for a cluster at `level`. The bytes are the same at every level.
     ///
     /// # Errors
     /// Its kind or one of its fields belongs to a later release.
@@ -78,16 +78,10 @@ impl Command {
         let mut bytes = Vec::with_capacity(self.published().map_or(0, |message| message.size_bytes()) + 64);
         if fields.is_empty() {
             self.put_body(&mut bytes);
-        } else if level >= FIELDS_LEVEL {
+        } else {
             bytes.push(WITH_FIELDS);
             self.put_body(&mut bytes);
             put(&mut bytes, &fields);
-        } else {
-            return v1::commands::encode(self).ok_or(Unsupported {
-                command: name,
-                needed: FIELDS_LEVEL,
-                level,
-            });
         }
         Ok(bytes)
     }

@@ -7,9 +7,6 @@ use serde::de::DeserializeOwned;
 use serde::ser::SerializeSeq;
 use serde::{Serialize, Serializer};
 
-/// The feature level from which fields are written.
-pub(crate) const FIELDS_LEVEL: u32 = crate::release::V0_3;
-
 /// Why the fields of a command or a snapshot item cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {

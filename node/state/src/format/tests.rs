@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use util::fixture::{Item, first_format, pinned};
+use util::fixture::{self, Item, pinned};
 
 use super::fields::FieldError;
 use super::samples::{samples, samples_since_0_3, samples_since_0_4};
 use super::v1;
-use crate::{Command, PackError, Unsupported, release};
+use crate::{Command, PackError, release};
 
 fn sample(name: &str) -> Command {
     let mut all = samples().into_iter().chain(samples_since_0_3()).chain(samples_since_0_4());
@@ -27,12 +27,21 @@ fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
     Ok(command)
 }
 
-/// Release 0.2 wrote this fixture.
+/// The samples as release 0.2 wrote them.
+fn format_1() -> Vec<Item> {
+    fixture::read("format-1/commands.hex")
+}
+
+fn is_sibling(bytes: &[u8]) -> bool {
+    v1::commands::DECODERS.iter().any(|(kind, _)| bytes.starts_with(kind))
+}
+
 #[test]
-fn every_kind_of_format_1_is_read_and_written_unchanged() {
-    let released = first_format("commands.hex", &encoded_samples(release::V0_2));
+fn every_kind_of_format_1_is_read_and_only_the_siblings_are_written_differently() {
+    let released = format_1();
     for (name, bytes) in &released {
         assert_eq!(take_whole(bytes), Ok(sample(name)), "{name}");
+        assert_eq!(sample(name).encode() != *bytes, is_sibling(bytes), "{name}");
     }
     for (kind, _) in v1::commands::DECODERS {
         assert!(released.iter().any(|(_, bytes)| bytes.starts_with(kind)), "no sample of kind {kind:?}");
@@ -50,14 +59,11 @@ fn every_kind_in_the_table_has_a_sample() {
 
 #[test]
 fn fields_replace_the_sibling_kinds_from_release_0_3() {
-    let before: BTreeSet<Item> = encoded_samples(release::V0_2).into_iter().collect();
+    let before: BTreeSet<Item> = format_1().into_iter().collect();
     let mut changed = encoded_samples(release::V0_3);
     changed.retain(|item| !before.contains(item));
     for (name, bytes) in pinned("format-2/commands.hex", &changed) {
         assert_eq!(take_whole(&bytes), Ok(sample(&name)), "{name}");
-    }
-    for (name, bytes) in encoded_samples(release::V0_3) {
-        assert!(!v1::commands::DECODERS.iter().any(|(kind, _)| bytes.starts_with(kind)), "{name}");
     }
 }
 
@@ -92,16 +98,6 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
 }
 
 #[test]
-fn a_field_that_format_1_cannot_hold_is_not_dropped() {
-    let Command::Claim(mut claim) = sample("FencedLogIn") else { panic!("a claim") };
-    claim.login = None;
-    let command = Command::Claim(claim);
-    let unsupported = Unsupported { command: "Claim", needed: release::V0_3, level: release::V0_2 };
-    assert_eq!(command.encode_for(release::V0_2), Err(unsupported));
-    assert_eq!(take_whole(&command.encode()), Ok(command));
-}
-
-#[test]
 fn unknown_and_malformed_fields_are_errors() {
     let with_fields = |fields: &[u8]| [&[127], &sample("Publish").encode()[..], fields].concat();
     let corrupt_list = FieldError::CorruptList { record: "a command" };
@@ -118,7 +114,7 @@ fn unknown_and_malformed_fields_are_errors() {
 
 #[test]
 fn a_truncated_command_is_an_error() {
-    for (name, bytes) in [release::V0_2, release::V0_3].into_iter().flat_map(encoded_samples) {
+    for (name, bytes) in format_1().into_iter().chain(encoded_samples(crate::FEATURE_LEVEL)) {
         for len in 0..bytes.len() {
             assert!(Command::take(&mut &bytes[..len]).is_err(), "{name}, {len} bytes");
         }

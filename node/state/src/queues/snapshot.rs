@@ -83,17 +83,13 @@ pub(crate) struct BacklogItem {
     pub overflow: Option<OverflowItem>,
 }
 
+#[derive(Default)]
 pub(crate) struct QueueEncoder {
     numbers: HashMap<*const QueuedMessage, u32, RandomState>,
-    /// `None`: the format has no [`MessageItem::same_as`].
-    first_items: Option<FirstItems>,
+    first_items: FirstItems,
 }
 
 impl QueueEncoder {
-    pub(crate) fn new(shares_payloads: bool) -> Self {
-        Self { numbers: HashMap::default(), first_items: shares_payloads.then(FirstItems::default) }
-    }
-
     /// Numbers and writes the messages of `queue` that no earlier queue had. Must precede encoding the queue.
     pub(crate) fn messages(
         &mut self,
@@ -108,8 +104,8 @@ impl QueueEncoder {
                     Received::At(ms) => Some(ms),
                     Received::NoLaterThan(_) => None,
                 };
-                let shared = self.first_items.as_mut().zip(shareable(&message.body, message.is_shared));
-                let same_as = shared.and_then(|(first_items, shared)| first_items.earlier(shared, next));
+                let shared = shareable(&message.body, message.is_shared);
+                let same_as = shared.and_then(|shared| self.first_items.earlier(shared, next));
                 let body = match same_as {
                     Some(_) => Body::Stored {
                         address: Address { feed: 0, position: 0 },

@@ -73,7 +73,7 @@ impl Frozen {
         }
     }
 
-    /// Writes a snapshot in the format of its [feature level](Self::feature_level).
+    /// Writes a snapshot.
     ///
     /// # Errors
     /// Those of `to`, or the state has data that its feature level cannot store.

@@ -1,7 +1,6 @@
 //! The registry of Sparkplug births gives a message the table that was in effect, or none.
 
 use mqtt::sparkplug::{MetricTable, Scope, Topic};
-use util::fixture::first_format;
 
 use super::store::restored;
 use super::*;
@@ -126,11 +125,11 @@ fn births_are_read_as_they_were_first_written() {
         ("local", command(local, NBIRTH, "metric")),
         ("remote", Command::Births(BirthBatch { origin, births: vec![unusable] })),
     ] {
-        now.push((name.to_owned(), in_format_1(&command)));
+        now.push((name.to_owned(), command.encode()));
         rig.run(1, command);
     }
     now.push(("state".to_owned(), bytes(&rig.state)));
-    let (_, state) = first_format("births.hex", &now).pop().expect("the state");
+    let (_, state) = format_1("births.hex", &now).pop().expect("the state");
     let read = State::read(&mut state.as_slice(), Arc::default()).expect("a snapshot");
     assert!(bytes(&read) == bytes(&rig.state));
     assert_eq!(name(&read, NBIRTH, BirthPosition::Revision(2)).as_deref(), Some("metric"));

@@ -150,9 +150,8 @@ fn clock_commands_and_outages_are_read_as_they_were_first_written() {
     let report = Command::ClockReport(ClockReport { clock_ms: 1, wall_ms: 2, restart: Some(3) });
     let mut rig = fixtures::unraised(1);
     rig.run(1, clock.clone());
-    let encoded = |command| in_format_1(command);
-    let now = [("Clock", encoded(&clock)), ("ClockReport", encoded(&report)), ("state", bytes(&rig.state))];
-    let kept = util::fixture::first_format("outage.hex", &now.map(|(name, bytes)| (name.to_owned(), bytes)));
+    let now = [("Clock", clock.encode()), ("ClockReport", report.encode()), ("state", bytes(&rig.state))];
+    let kept = format_1("outage.hex", &now.map(|(name, bytes)| (name.to_owned(), bytes)));
     assert_eq!(Command::decode(&kept[0].1), Ok(clock));
     assert_eq!(Command::decode(&kept[1].1), Ok(report));
     let read = State::read(&mut kept[2].1.as_slice(), Arc::default()).expect("a snapshot");

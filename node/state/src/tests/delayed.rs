@@ -284,8 +284,8 @@ fn a_message_with_a_quota_is_read_as_it_was_first_written() {
         quota: Some(DelayedQuota::new(limits, Some(2), None)),
         or_refuse: true,
     });
-    let now = [("AddWithinQuota".to_owned(), in_format_1(&command))];
-    for (_, kept) in util::fixture::first_format("delayed-quota.hex", &now) {
+    let now = [("AddWithinQuota".to_owned(), command.encode())];
+    for (_, kept) in format_1("delayed-quota.hex", &now) {
         assert_eq!(Command::decode(&kept), Ok(command.clone()));
     }
 }

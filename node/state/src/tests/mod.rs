@@ -431,9 +431,19 @@ pub(super) fn sub(filter: &str, qos: usize) -> Subscription {
     Subscription { filter: filter.into(), options, id: 0 }
 }
 
-/// The command as nodes of release 0.2 encode it.
-pub(super) fn in_format_1(command: &Command) -> Vec<u8> {
-    command.encode_for(release::V0_2).expect("a command of that release")
+/// Reads a fixture of format 1, and asserts that its items mean the same as `now`, which are in the current format. The item
+/// `state` is a snapshot, and the others are commands.
+pub(super) fn format_1(file: &str, now: &[util::fixture::Item]) -> Vec<util::fixture::Item> {
+    let kept = util::fixture::read(&format!("format-1/{file}"));
+    assert_eq!(kept.len(), now.len(), "{file}");
+    for ((name, old), now) in kept.iter().zip(now) {
+        let converted = match name.as_str() {
+            "state" => bytes(&State::read(&mut old.as_slice(), Arc::default()).expect("a snapshot")),
+            _ => Command::decode(old).expect("a command").encode(),
+        };
+        assert!((name.clone(), converted) == *now, "{name} in {file}");
+    }
+    kept
 }
 
 pub(super) fn bytes(state: &State) -> Vec<u8> {

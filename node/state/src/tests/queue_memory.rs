@@ -14,60 +14,53 @@ fn loaded(state: &State) -> (State, Arc<QueueMemory>) {
 #[test]
 fn a_retained_message_in_many_queues_is_held_once() {
     const DEVICES: usize = 50;
-    for level in [release::V0_2, FEATURE_LEVEL] {
-        let (mut rig, memory) = (Rig::at(level), Arc::<QueueMemory>::default());
-        rig.state = State::new(memory.clone());
-        let (mut rig, image) = (rig.with_nodes(1), "x".repeat(IMAGE_BYTES));
-        rig.publish(1, retained("firmware", &image, 1));
-        for device in 0..DEVICES {
-            rig.offline(&device.to_string(), &[sub("firmware", 1)]);
-            rig.tick(10);
-        }
-        assert!(memory.footprint_bytes() < 2 * IMAGE_BYTES as u64, "{}", memory.footprint_bytes());
-        let snapshot = bytes(&rig.state);
-        assert_eq!(snapshot.len() < 3 * IMAGE_BYTES, level == FEATURE_LEVEL);
-        assert_eq!(
-            Contents::read(&mut snapshot.as_slice()).expect("a snapshot").queued_messages,
-            DEVICES as u64
-        );
-
-        let (restarted, after) = loaded(&rig.state);
-        assert_eq!(after.footprint_bytes(), memory.footprint_bytes());
-        assert!(bytes(&restarted) == snapshot);
-        rig.state = restarted;
-        assert_eq!(memory.footprint_bytes(), 0);
-        rig.resume(1, "7");
-        assert!(rig.drain("7") == [image]);
+    let (mut rig, memory) = (Rig::at(FEATURE_LEVEL), Arc::<QueueMemory>::default());
+    rig.state = State::new(memory.clone());
+    let (mut rig, image) = (rig.with_nodes(1), "x".repeat(IMAGE_BYTES));
+    rig.publish(1, retained("firmware", &image, 1));
+    for device in 0..DEVICES {
+        rig.offline(&device.to_string(), &[sub("firmware", 1)]);
+        rig.tick(10);
     }
+    assert!(memory.footprint_bytes() < 2 * IMAGE_BYTES as u64, "{}", memory.footprint_bytes());
+    let snapshot = bytes(&rig.state);
+    assert!(snapshot.len() < 3 * IMAGE_BYTES);
+    assert_eq!(Contents::read(&mut snapshot.as_slice()).expect("a snapshot").queued_messages, DEVICES as u64);
+
+    let (restarted, after) = loaded(&rig.state);
+    assert_eq!(after.footprint_bytes(), memory.footprint_bytes());
+    assert!(bytes(&restarted) == snapshot);
+    rig.state = restarted;
+    assert_eq!(memory.footprint_bytes(), 0);
+    rig.resume(1, "7");
+    assert!(rig.drain("7") == [image]);
 }
 
 #[test]
 fn a_stored_message_that_many_groups_read_back_is_held_once() {
     const GROUPS: usize = 50;
-    for level in [release::V0_2, FEATURE_LEVEL] {
-        let (mut rig, memory) = (Rig::at(level), Arc::<QueueMemory>::default());
-        rig.state = State::new(memory.clone());
-        let (mut rig, image) = (rig.with_nodes(1), "x".repeat(IMAGE_BYTES));
-        let filter = |group: usize| format!("$share/{group}/firmware");
-        rig.run(1, Command::Pressure(Pressure { memory: true, ..Pressure::default() }));
-        (0..GROUPS).for_each(|group| rig.offline(&group.to_string(), &[sub(&filter(group), 1)]));
-        rig.publish(1, message("firmware", &image, 1));
-        assert_eq!(memory.messages(), 0);
-        (0..GROUPS).for_each(|group| assert!(rig.fill(&ConsumerId::Group(filter(group).into()))));
-        assert!(memory.footprint_bytes() < 2 * IMAGE_BYTES as u64, "{}", memory.footprint_bytes());
-        assert_eq!(memory.saved_bytes(), (GROUPS as u64 - 1) * memory.held_bytes());
-        let snapshot = bytes(&rig.state);
-        assert_eq!(snapshot.len() < 2 * IMAGE_BYTES, level == FEATURE_LEVEL);
+    let (mut rig, memory) = (Rig::at(FEATURE_LEVEL), Arc::<QueueMemory>::default());
+    rig.state = State::new(memory.clone());
+    let (mut rig, image) = (rig.with_nodes(1), "x".repeat(IMAGE_BYTES));
+    let filter = |group: usize| format!("$share/{group}/firmware");
+    rig.run(1, Command::Pressure(Pressure { memory: true, ..Pressure::default() }));
+    (0..GROUPS).for_each(|group| rig.offline(&group.to_string(), &[sub(&filter(group), 1)]));
+    rig.publish(1, message("firmware", &image, 1));
+    assert_eq!(memory.messages(), 0);
+    (0..GROUPS).for_each(|group| assert!(rig.fill(&ConsumerId::Group(filter(group).into()))));
+    assert!(memory.footprint_bytes() < 2 * IMAGE_BYTES as u64, "{}", memory.footprint_bytes());
+    assert_eq!(memory.saved_bytes(), (GROUPS as u64 - 1) * memory.held_bytes());
+    let snapshot = bytes(&rig.state);
+    assert!(snapshot.len() < 2 * IMAGE_BYTES);
 
-        let (restarted, after) = loaded(&rig.state);
-        assert_eq!(after.footprint_bytes(), memory.footprint_bytes());
-        assert!(bytes(&restarted) == snapshot);
-        rig.state = restarted;
-        assert_eq!((memory.footprint_bytes(), memory.saved_bytes()), (0, 0));
-        for client in ["7", "8"] {
-            rig.resume(1, client);
-            assert!(rig.drain(client) == [image.clone()]);
-        }
+    let (restarted, after) = loaded(&rig.state);
+    assert_eq!(after.footprint_bytes(), memory.footprint_bytes());
+    assert!(bytes(&restarted) == snapshot);
+    rig.state = restarted;
+    assert_eq!((memory.footprint_bytes(), memory.saved_bytes()), (0, 0));
+    for client in ["7", "8"] {
+        rig.resume(1, client);
+        assert!(rig.drain(client) == [image.clone()]);
     }
 }
 

@@ -11,10 +11,9 @@ use super::records::Records;
 use super::{MAGIC, VERSION};
 use crate::backlog::feeds::Feeds;
 use crate::cow::{CowMap, PREFETCHED_SESSIONS};
-use crate::format::fields::{Extensible, FIELDS_LEVEL, Fields};
-use crate::format::v1;
+use crate::format::fields::{Extensible, Fields};
 use crate::queues::{MessageItem, Queue, QueueEncoder};
-use crate::release::V0_2;
+use crate::release::V0_3;
 use crate::retained::Kept;
 use crate::retained::replay::Revision;
 use crate::routing::dedup::FrozenDedup;
@@ -55,23 +54,17 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Writes the newest format that every node of the cluster can read, also after a rollback.
     pub(crate) fn encode(&self, to: &mut dyn Write) -> io::Result<()> {
-        let level = self.cluster.feature_level;
-        let mut out = Encoder::new(to, level)?;
-        if level < FIELDS_LEVEL {
-            v1::snapshot::encode(self, &mut out)?;
-        } else {
-            out.item(kind::META, (), &self.meta())?;
-            out.item(kind::NODES, (), &self.cluster.nodes)?;
-            self.encode_routes(&mut out)?;
-            self.encode_consumers(&mut out)?;
-            self.encode_settings(&mut out)?;
-            self.encode_sinks(&mut out)?;
-            out.items(kind::SITE, self.sites.iter())?;
-            self.encode_rest(&mut out)?;
-            out.item(kind::GLOBALS, (), &self.globals())?;
-        }
+        let mut out = Encoder::new(to, self.cluster.feature_level)?;
+        out.item(kind::META, (), &self.meta())?;
+        out.item(kind::NODES, (), &self.cluster.nodes)?;
+        self.encode_routes(&mut out)?;
+        self.encode_consumers(&mut out)?;
+        self.encode_settings(&mut out)?;
+        self.encode_sinks(&mut out)?;
+        out.items(kind::SITE, self.sites.iter())?;
+        self.encode_rest(&mut out)?;
+        out.item(kind::GLOBALS, (), &self.globals())?;
         out.finish()
     }
 
@@ -145,7 +138,7 @@ impl Parts {
         out.plain_items(kind::PART, self.chunks())
     }
 
-    pub(in crate::format) fn meta(&self) -> Meta {
+    fn meta(&self) -> Meta {
         Meta {
             clock_ms: self.cluster.clock.now_ms,
             last_incarnation: self.last_incarnation,
@@ -154,7 +147,7 @@ impl Parts {
         }
     }
 
-    pub(in crate::format) fn globals(&self) -> Globals {
+    fn globals(&self) -> Globals {
         let Self { cluster, feeds, .. } = self;
         Globals {
             wall_clocks: cluster.clock.wall_clocks.clone(),
@@ -188,7 +181,7 @@ impl Parts {
     }
 
     /// Passes each queued message to `write` once, and returns the encoder for the queues that refer to them.
-    pub(in crate::format) fn number_messages(
+    fn number_messages(
         &self,
         mut write: impl FnMut(MessageItem) -> io::Result<()>,
     ) -> io::Result<QueueEncoder> {
@@ -199,14 +192,14 @@ impl Parts {
             (0..CowMap::<()>::shards()).flat_map(|shard| self.claims.sorted_where(shard, has_entries));
         let of_sessions = claims.filter_map(|(_, claimed)| Some(&claimed.session()?.queue));
         let of_groups = self.backlogs.sorted().map(|(_, queue)| &**queue);
-        let mut encoder = QueueEncoder::new(self.cluster.feature_level >= FIELDS_LEVEL);
+        let mut encoder = QueueEncoder::default();
         for queue in of_sessions.chain(of_groups) {
             encoder.messages(queue, &mut write)?;
         }
         Ok(encoder)
     }
 
-    pub(in crate::format) fn for_each_delayed(
+    fn for_each_delayed(
         &self,
         mut write: impl FnMut(DelayedId, &Delayed) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -215,7 +208,7 @@ impl Parts {
             .try_for_each(|(id, delayed)| write(id.parse().map_err(io::Error::other)?, delayed))
     }
 
-    pub(in crate::format) fn bans(&self) -> impl Iterator<Item = (Banned, Ban)> {
+    fn bans(&self) -> impl Iterator<Item = (Banned, Ban)> {
         let mut after = None;
         let pages = std::iter::from_fn(move || {
             let page = self.cluster.settings.bans(after.as_ref(), BANS_PER_PAGE);
@@ -225,11 +218,11 @@ impl Parts {
         pages.flatten()
     }
 
-    pub(in crate::format) fn queued_bytes_by_owner(&self) -> impl Iterator<Item = impl Serialize> {
+    fn queued_bytes_by_owner(&self) -> impl Iterator<Item = impl Serialize> {
         self.queued_bytes.iter().map(|(key, bytes)| (key.scope, key.name, bytes))
     }
 
-    pub(in crate::format) fn chunks(&self) -> impl Iterator<Item = impl Serialize> {
+    fn chunks(&self) -> impl Iterator<Item = impl Serialize> {
         /// Copies the chunk in bulk; a slice is serialized byte by byte.
         #[derive(Serialize)]
         struct Chunk(#[serde(with = "mqtt::raw")] bytes::Bytes);
@@ -240,36 +233,33 @@ impl Parts {
     }
 }
 
-pub(in crate::format) fn key_pages(queue: &WorkQueue) -> impl Iterator<Item = Vec<(JobId, KeyHash)>> {
+fn key_pages(queue: &WorkQueue) -> impl Iterator<Item = Vec<(JobId, KeyHash)>> {
     let mut keys = queue.keys.iter_from(0);
     let pages = std::iter::repeat_with(move || keys.by_ref().take(KEYS_PER_ITEM).collect::<Vec<_>>());
     pages.take_while(|page| !page.is_empty())
 }
 
-/// Writes items in the format version of a feature level.
-pub(in crate::format) struct Encoder<'a> {
+/// Writes the items of a cluster at a feature level.
+pub(super) struct Encoder<'a> {
     records: Records<'a>,
     level: u32,
-    has_fields: bool,
 }
 
 impl<'a> Encoder<'a> {
     /// Writes the header.
     pub(super) fn new(to: &'a mut dyn Write, level: u32) -> io::Result<Self> {
-        let has_fields = level >= FIELDS_LEVEL;
-        let version = if has_fields { VERSION } else { v1::snapshot::VERSION };
         to.write_all(&MAGIC)?;
-        to.write_all(&version.to_le_bytes())?;
-        Ok(Self { records: Records::new(to), level, has_fields })
+        to.write_all(&VERSION.to_le_bytes())?;
+        Ok(Self { records: Records::new(to), level })
     }
 
     /// Fails if `value` has a field that the cluster's level does not allow. Writing it would stop older nodes, and
     /// dropping it would let replicas diverge.
     #[inline]
-    pub(in crate::format) fn check<T: Extensible>(&self, value: &T) -> io::Result<()> {
+    fn check<T: Extensible>(&self, value: &T) -> io::Result<()> {
         let needed = value.fields_level();
-        // Format 1 stores every field up to 0.2, at any level.
-        if needed <= self.level.max(V0_2) {
+        // Every node that reads this format knows the fields up to 0.3.
+        if needed <= self.level.max(V0_3) {
             return Ok(());
         }
         let (name, level) = (T::NAME, self.level);
@@ -278,19 +268,18 @@ impl<'a> Encoder<'a> {
         )))
     }
 
-    /// Writes `key` and `value` as the body. In format 1, the caller stores the fields of `value`.
-    pub(in crate::format) fn item<T: Serialize + Extensible>(
+    /// Writes `key` and `value` as the body, and then the fields of `value`.
+    pub(super) fn item<T: Serialize + Extensible>(
         &mut self,
         kind: u8,
         key: impl Serialize,
         value: &T,
     ) -> io::Result<()> {
         self.check(value)?;
-        let fields = self.has_fields.then(|| value.fields());
-        self.records.item(kind, &(key, value), fields.as_ref())
+        self.records.item(kind, &(key, value, value.fields()))
     }
 
-    pub(in crate::format) fn items<'v, T: Serialize + Extensible + 'v>(
+    fn items<'v, T: Serialize + Extensible + 'v>(
         &mut self,
         kind: u8,
         entries: impl IntoIterator<Item = (impl Serialize, &'v T)>,
@@ -299,16 +288,11 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes an item that has no fields in this release.
-    pub(in crate::format) fn plain(&mut self, kind: u8, body: impl Serialize) -> io::Result<()> {
-        let fields = self.has_fields.then(Fields::default);
-        self.records.item(kind, &body, fields.as_ref())
+    fn plain(&mut self, kind: u8, body: impl Serialize) -> io::Result<()> {
+        self.records.item(kind, &(body, Fields::default()))
     }
 
-    pub(in crate::format) fn plain_items(
-        &mut self,
-        kind: u8,
-        bodies: impl IntoIterator<Item = impl Serialize>,
-    ) -> io::Result<()> {
+    fn plain_items(&mut self, kind: u8, bodies: impl IntoIterator<Item = impl Serialize>) -> io::Result<()> {
         bodies.into_iter().try_for_each(|body| self.plain(kind, body))
     }
 

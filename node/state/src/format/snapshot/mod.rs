@@ -7,11 +7,11 @@
 //! items    the kinds of items
 //! records  framing and checksums
 //! decode   reads items, from any format version
-//! encode   writes items, in the format version of the cluster's feature level
+//! encode   writes items, in the current format version
 //! ```
 
 pub(super) mod decode;
-pub(super) mod encode;
+mod encode;
 pub(super) mod items;
 pub(super) mod records;
 #[cfg(test)]
@@ -25,7 +25,6 @@ pub(crate) use items::{Globals, Item, Meta, RetainedItem, TombstonePage};
 pub(crate) use records::Record;
 
 const MAGIC: [u8; 8] = *b"RKYSTATE";
-/// The format version from [`V0_3`](crate::release::V0_3) on.
 const VERSION: u32 = 2;
 
 pub(crate) fn damaged(what: &str) -> io::Error {

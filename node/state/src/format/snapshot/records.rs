@@ -9,7 +9,6 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
 use super::damaged;
-use crate::format::fields::Fields;
 
 /// Items are packed into records of about this size.
 const RECORD_BYTES: usize = 64 << 10;
@@ -74,16 +73,8 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Flavor for Sink<F> {
     }
 }
 
-fn serialize(
-    item: &impl Serialize,
-    fields: Option<&Fields>,
-    to: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    let result = postcard::serialize_with_flavor(item, Sink(&mut *to)).and_then(|()| match fields {
-        Some(fields) => postcard::serialize_with_flavor(fields, Sink(to)),
-        None => Ok(()),
-    });
-    result.map_err(|error| match error {
+fn serialize(item: &impl Serialize, to: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    postcard::serialize_with_flavor(item, Sink(to)).map_err(|error| match error {
         SerializerError::PushError(error) => error,
         error => io::Error::other(error),
     })
@@ -94,20 +85,14 @@ impl<'a> Records<'a> {
         Self { to, kind: 0, body: Vec::new(), items: 0 }
     }
 
-    /// `fields` is `None` in format 1.
-    pub(super) fn item(
-        &mut self,
-        kind: u8,
-        item: &impl Serialize,
-        fields: Option<&Fields>,
-    ) -> io::Result<()> {
+    pub(super) fn item(&mut self, kind: u8, item: &impl Serialize) -> io::Result<()> {
         if self.kind != kind || self.body.len() >= RECORD_BYTES {
             self.flush()?;
             self.kind = kind;
         }
         self.items += 1;
         let (start, mut len) = (self.body.len(), self.body.len());
-        serialize(item, fields, &mut |bytes| {
+        serialize(item, &mut |bytes| {
             len += bytes.len();
             if len <= BUFFERED_BYTES_MAX {
                 self.body.extend_from_slice(bytes);
@@ -120,13 +105,13 @@ impl<'a> Records<'a> {
         // The checksum precedes the body, so it takes a pass of its own.
         self.body.truncate(start);
         let (head, mut crc) = self.head(len)?;
-        serialize(item, fields, &mut |bytes| {
+        serialize(item, &mut |bytes| {
             crc = crc32c::crc32c_append(crc, bytes);
             Ok(())
         })?;
         self.write(head, crc)?;
         let mut to = io::BufWriter::with_capacity(RECORD_BYTES, &mut *self.to);
-        serialize(item, fields, &mut |bytes| to.write_all(bytes))?;
+        serialize(item, &mut |bytes| to.write_all(bytes))?;
         to.into_inner().map(drop).map_err(io::IntoInnerError::into_error)
     }
 

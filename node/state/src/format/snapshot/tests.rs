@@ -15,7 +15,7 @@ use super::records::Records;
 use super::{Record, VERSION};
 use crate::format::fields::{FieldError, fields};
 use crate::format::v1;
-use crate::release::{V0_2, V0_3};
+use crate::release::{V0_3, V0_4};
 use crate::{Contents, State};
 
 const HEADER_BYTES: usize = 12;
@@ -89,7 +89,7 @@ fn reassemble(snapshot: &[u8], records: &[Record]) -> Vec<u8> {
     let mut out = Records::new(&mut bytes);
     for record in records {
         for byte in &record.body {
-            out.item(record.kind, byte, None).expect("writing to memory");
+            out.item(record.kind, byte).expect("writing to memory");
         }
     }
     out.flush().expect("writing to memory");
@@ -116,16 +116,6 @@ fn the_fixtures_have_every_kind_of_format_1() {
 }
 
 #[test]
-fn format_1_is_written_back_byte_for_byte() {
-    for snapshot in [level_16(), level_10()] {
-        let state = load(&snapshot);
-        let level = state.cluster().feature_level();
-        assert_eq!(version(&snapshot), v1::snapshot::VERSION);
-        assert!(write_at(state, level) == snapshot, "level {level}");
-    }
-}
-
-#[test]
 fn format_2_matches_its_fixture_and_has_every_kind() {
     let now = [("state".to_owned(), level_17())];
     for (_, snapshot) in fixture::pinned("format-2/state.hex", &now) {
@@ -135,13 +125,18 @@ fn format_2_matches_its_fixture_and_has_every_kind() {
     }
 }
 
+/// A node may write a snapshot of an old cluster's state before the level is raised.
 #[test]
-fn format_2_stores_all_that_format_1_does() {
+fn a_state_of_format_1_is_written_in_format_2_at_its_own_level() {
     for snapshot in [level_16(), level_10()] {
-        let state = load(&snapshot);
-        let level = state.cluster().feature_level();
-        let upgraded = write_at(state, V0_3);
-        assert!(write_at(load(&upgraded), level) == snapshot, "level {level}");
+        assert_eq!(version(&snapshot), v1::snapshot::VERSION);
+        let level = load(&snapshot).cluster().feature_level();
+        let converted = write_at(load(&snapshot), level);
+        assert_eq!(version(&converted), VERSION);
+        assert_eq!(load(&converted).cluster().feature_level(), level);
+        assert!(write_at(load(&converted), level) == converted, "level {level}");
+        let contents = |mut snapshot: &[u8]| Contents::read(&mut snapshot).expect("a valid snapshot");
+        assert_eq!(contents(&converted), contents(&snapshot), "level {level}");
     }
 }
 
@@ -229,14 +224,14 @@ fn a_field_is_neither_written_nor_dropped_below_its_release() {
     }
     fields! {
         Grown {
-            1 => added since V0_3,
+            1 => added since V0_4,
         }
     }
     let write = |level, added| {
         let mut bytes = Vec::new();
         Encoder::new(&mut bytes, level)?.item(kind::META, 0u8, &Grown { added })
     };
-    assert!(write(V0_2, 0).is_ok());
-    assert!(write(V0_2, 1).is_err());
-    assert!(write(V0_3, 1).is_ok());
+    assert!(write(V0_3, 0).is_ok());
+    assert!(write(V0_3, 1).is_err());
+    assert!(write(V0_4, 1).is_ok());
 }

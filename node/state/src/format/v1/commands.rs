@@ -1,16 +1,14 @@
 //! The commands that format 1 added instead of fields. Each is another kind for an operation of the current model.
-//!
-//! Conversions name only the members that format 1 has. [`Command::encode_for`] refuses a command with newer ones.
 
 #![allow(clippy::needless_update, reason = "new fields get their defaults without a change here")]
 
 use std::sync::Arc;
 
 use mqtt::Message;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use util::wire::Malformed;
 
-use crate::format::commands::{put, take as take_value};
+use crate::format::commands::take as take_value;
 use crate::{
     Change, Claim, Claimant, Command, ConflictPolicy, DelayedChange, Incarnation, Login, Publish, Release,
     Report, StreamCommand, Will, WorkCommand,
@@ -100,77 +98,6 @@ pub(in crate::format) fn take(bytes: &mut &[u8]) -> Result<Option<Command>, Malf
         }
     }
     Ok(None)
-}
-
-/// Encodes a command that has optional fields. `None`: format 1 has no kind for this combination.
-pub(in crate::format) fn encode(command: &Command) -> Option<Vec<u8>> {
-    let bytes = match command {
-        Command::Claim(claim) => encode_claim(claim)?,
-        Command::Release(Release { client, incarnation, will, expiry_s, sent, departure, .. }) => {
-            encoded(LOG_OFF, &(client, incarnation, will, expiry_s, sent, departure.as_ref()?))
-        }
-        Command::Subscribe { client, incarnation, subscriptions, start, .. } => {
-            encoded(SUBSCRIBE_FROM, &(client, incarnation, subscriptions, start))
-        }
-        Command::Publish(publish) => encode_publish(publish),
-        Command::Settings(Change::AddApiKey { name, role, hash, for_ms, scope, tenant, .. }) => {
-            match tenant {
-                Some(tenant) => encoded(ADD_TENANT_API_KEY, &(name, role, hash, for_ms, scope, tenant)),
-                None => encoded(ADD_SCOPED_API_KEY, &(name, role, hash, for_ms, scope.as_ref()?)),
-            }
-        }
-        Command::Delayed(DelayedChange::Add {
-            delayed,
-            exactly_once,
-            or_refuse: true,
-            limits,
-            quota,
-            ..
-        }) => encoded(DELAY_WITHIN_QUOTA, &(delayed, exactly_once, limits, quota.as_ref()?)),
-        Command::Stream(StreamCommand::Declare { name, config, options, replace, .. }) => {
-            encoded(DECLARE_STREAM_WITH, &(name, config, options, replace))
-        }
-        Command::WorkQueue(WorkCommand::Declare { name, config, options, replace, .. }) => {
-            encoded(DECLARE_QUEUE_WITH, &(name, config, options, replace))
-        }
-        Command::WorkQueue(WorkCommand::Report(Report {
-            name,
-            feed,
-            results,
-            credit,
-            healthy_workers,
-            ..
-        })) => encoded(REPORT_JOBS, &(name, feed, results, credit, healthy_workers.as_ref()?)),
-        _ => return None,
-    };
-    Some(bytes)
-}
-
-fn encode_claim(claim: &Claim) -> Option<Vec<u8>> {
-    let Claim { client, clean_start, expiry_s, will, claimant, login, policy, seen, .. } = claim;
-    let log_in = (client, clean_start, expiry_s, will, claimant, login.as_ref()?, policy);
-    Some(match seen {
-        Some(seen) => encoded(FENCED_LOG_IN, &(log_in, seen)),
-        None => encoded(LOG_IN, &log_in),
-    })
-}
-
-fn encode_publish(publish: &Publish) -> Vec<u8> {
-    let Publish { message, exactly_once, or_refuse, fence, skipped, user, .. } = publish;
-    let filtered = (message, exactly_once, fence, or_refuse, skipped);
-    match (user, fence) {
-        (Some(user), _) => encoded(USER_PUBLISH, &(user, filtered)),
-        (None, Some(incarnation)) if exactly_once.is_none() && skipped.is_empty() => {
-            encoded(RETAIN, &(message, incarnation, or_refuse))
-        }
-        (None, _) => encoded(FILTERED_PUBLISH, &filtered),
-    }
-}
-
-fn encoded(kind: &[u8], body: &impl Serialize) -> Vec<u8> {
-    let mut bytes = kind.to_vec();
-    put(&mut bytes, body);
-    bytes
 }
 
 #[derive(Deserialize)]

@@ -1,13 +1,11 @@
-//! Snapshot format 1, which clusters below [`V0_3`](crate::release::V0_3) write.
+//! Snapshot format 1, which releases up to 0.2 wrote.
 //!
 //! Its items have no fields. What an entity gained after its first release is in a side record, or in a sibling kind that
 //! replaces the original one.
 
 mod decode;
-mod encode;
 
 pub(in crate::format) use decode::{Upgrader, claim, is_claim};
-pub(in crate::format) use encode::encode;
 
 pub(in crate::format) const VERSION: u32 = 1;
 
