@@ -23,8 +23,7 @@ export interface LiveNode {
   publish_p99_us: number | null;
   cpu_percent: number | null;
   memory_bytes: number | null;
-  /** Absent if the serving node is of an older release. */
-  memory?: {
+  memory: {
     accounted_bytes: Record<string, number>;
     unaccounted_bytes: number;
     limit_bytes: number | null;
@@ -45,12 +44,12 @@ export interface Alarm {
   /** In English. */
   text: string;
   help: string;
-  /** All affected nodes. Like the fields below, it is absent if the serving node is of an older release. */
-  nodes?: string[];
+  /** All affected nodes. */
+  nodes: string[];
   /** The page of the manual that has the fix, as a path in the repository. */
-  docs?: string;
+  docs: string;
   /** The code of the active alarm that this one follows from. */
-  caused_by?: string | null;
+  caused_by: string | null;
 }
 
 export interface ArchiveStatus {

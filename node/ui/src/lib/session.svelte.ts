@@ -11,7 +11,7 @@ export interface Me {
   key: string | null;
   /** No key is needed. */
   open: boolean;
-  /** Who has signed in at the OpenID provider. Like `sso`, it is absent if the node is of an older release. */
+  /** Who has signed in at the OpenID provider. */
   user?: string | null;
   sso?: sso.SsoSettings | null;
   /** The tenant that the caller is limited to. */

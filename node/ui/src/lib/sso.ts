@@ -14,9 +14,9 @@ export interface SsoSettings {
   authorization_params: Record<string, string>;
   /** `null`: the API expects the ID token. */
   audience: string | null;
-  /** Nodes have a client secret. Like `metadata`, it is absent if the node is of an older release. */
-  confidential?: boolean;
-  metadata?: Pick<
+  /** Nodes have a client secret. */
+  confidential: boolean;
+  metadata: Pick<
     oauth.AuthorizationServer,
     | 'authorization_endpoint'
     | 'end_session_endpoint'

@@ -27,7 +27,7 @@ export interface Client {
   unsent_bytes: number | null;
   /** For how long something has waited because the client does not keep up. */
   slow_ms: number | null;
-  /** Since it connected, from the broker's side. Absent if its node is older. */
+  /** Since it connected, from the broker's side. */
   messages_received?: number | null;
   bytes_received?: number | null;
   messages_sent?: number | null;

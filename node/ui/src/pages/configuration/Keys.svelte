@@ -8,13 +8,7 @@
 
   let { node, find, all }: { node: string; find: string; all: boolean } = $props();
   const t = $derived(language.texts.configuration);
-  const config = load(async (signal) => {
-    const wanted = node;
-    const config = await api.get<RunningConfig>('config', { node }, signal);
-    // An older version ignores the parameter.
-    if (config.node !== wanted) throw new Error(t.wrongNode(config.node, wanted));
-    return config;
-  }, 5000);
+  const config = load((signal) => api.get<RunningConfig>('config', { node }, signal), 5000);
 
   function matches({ key, value, origin, pending }: ConfigKey): boolean {
     if (!find) return all || origin !== 'default' || pending !== undefined;

@@ -2,7 +2,6 @@ export interface Listener {
   node: string;
   name: string;
   address: string;
-  /** Empty if the node runs an older version. */
   url: string;
   require_client_cert: boolean;
   connections: number;

@@ -7,9 +7,8 @@
   interface Listener {
     name: string;
     address: string;
-    /** Older nodes report none. */
-    url?: string;
-    require_client_cert?: boolean;
+    url: string;
+    require_client_cert: boolean;
     proxy_protocol: boolean;
   }
 
@@ -20,16 +19,16 @@
   const SCHEMES = ['mqtts', 'wss', 'mqtt', 'ws'] as const;
   const id = $props.id();
 
-  const scheme = ({ url }: Listener) => SCHEMES.find((name) => url?.startsWith(`${name}:`)) ?? 'mqtt';
+  const scheme = ({ url }: Listener) => SCHEMES.find((name) => url.startsWith(`${name}:`)) ?? 'mqtt';
   const isTls = (listener: Listener) => ['mqtts', 'wss'].includes(scheme(listener));
   const isLocal = ({ address }: Listener) => /^(127\.|\[::1\])/.test(address);
-  const quote = (word = '') => (/^[\w:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+  const quote = (word: string) => (/^[\w:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
   /** Directly reachable listeners first, and among them TLS. */
   const order = (a: Listener, b: Listener) =>
     Number(a.proxy_protocol) - Number(b.proxy_protocol) ||
     SCHEMES.indexOf(scheme(a)) - SCHEMES.indexOf(scheme(b));
 
-  const listeners = $derived((list.value?.listeners ?? []).filter(({ url }) => url).sort(order));
+  const listeners = $derived([...(list.value?.listeners ?? [])].sort(order));
   const choices = $derived(
     listeners.filter((one) => one === listeners.find(({ name }) => name === one.name)),
   );

@@ -12,7 +12,7 @@
     existing?: { name: string; filters: string[] };
     /** The rest of the configuration, which `children` edit. */
     settings: object;
-    /** Like `settings`, but sent only if set: nodes of an older release refuse these fields. */
+    /** Like `settings`, but sent only if set. */
     options: object;
     close: () => void;
     children: Snippet;

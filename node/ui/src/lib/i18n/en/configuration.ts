@@ -61,6 +61,4 @@ export default {
   pending: 'after restart',
   noMatches: 'No matching keys',
   allDefaults: 'All keys have their default values',
-  wrongNode: (via: string, node: string) =>
-    `${via} runs an older version that reports only its own configuration. Open the dashboard on ${node}.`,
 };

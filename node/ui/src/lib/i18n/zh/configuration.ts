@@ -62,6 +62,5 @@ const texts: typeof en = {
   pending: '重启后',
   noMatches: '没有匹配的配置项',
   allDefaults: '所有配置项均为默认值',
-  wrongNode: (via, node) => `${via} 版本较旧，只能返回自身的配置。请打开 ${node} 的控制台。`,
 };
 export default texts;
