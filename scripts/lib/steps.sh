@@ -102,7 +102,7 @@ ignored_tests() {
     local file line attribute runner status=0
     while IFS=: read -r file line attribute; do
         case $file in
-        cluster-tests/tests/cluster/upgrade.rs) runner=upgrade ;;
+        cluster-tests/tests/cluster/upgrade.rs | cluster-tests/tests/cluster/upgrade/*) runner=upgrade ;;
         cluster-tests/tests/cluster/* | node/tests/cluster/*) runner=release ;;
         node/broker/src/tests/instructions.rs) runner=instructions ;;
         node/broker/src/tests/sharing.rs) runner=sharing ;;

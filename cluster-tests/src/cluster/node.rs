@@ -111,6 +111,11 @@ impl Node {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Undoes [`set_variable`](Self::set_variable).
+    pub fn remove_variable(&mut self, name: &str) {
+        self.variables.retain(|(other, _)| other != name);
+    }
+
     /// Adds configuration to both encrypted listeners.
     pub fn configure_tls(&mut self, lines: &str) {
         self.encrypted.push_str(lines);

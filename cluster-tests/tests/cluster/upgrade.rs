@@ -1,6 +1,8 @@
 //! Rolling restarts, and rolling upgrades from the previous release.
 
 mod api_keys;
+mod fleet;
+mod secured;
 mod tenant;
 
 use std::collections::BTreeSet;
