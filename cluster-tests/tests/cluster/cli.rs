@@ -369,6 +369,7 @@ fn clients(cluster: &Cluster, operator: &mut Operator) {
     operator.run("topics ls", "--matches hall/door", "");
     operator.run("listeners ls", "", "");
     operator.run("clients subscribe", "later news --session-expiry 1m", "");
+    operator.run("clients transfer", "later heir", "");
     operator.run("clients unsubscribe", "later news", "");
     operator.run("groups set", "crew crew/${group}", "");
     operator.run("groups join", "crew ann ben", "");

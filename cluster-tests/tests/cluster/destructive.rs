@@ -160,7 +160,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "dev", "serve", "cluster init", "cluster token", "cluster join", "cluster status", "cluster members",
     "cluster rotate-ca", "cluster transfer-leader", "node ready", "node drain", "node undrain", "clients queue",
     "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users rm", "users presence",
-    "users generate",
+    "users generate", "clients transfer",
     "users import", "users scram", "groups join", "rules set", "rules add", "rules rm", "rules import", "acl check",
     "ban add", "ban rm", "apikey add", "apikey rm", "bridge add", "flow add", "flow test", "flow pause", "flow resume", "flow export",
     "import", "backup", "backup check", "log level", "trace start", "trace stop", "trace rm", "mqtt pub", "mqtt bench",
@@ -181,6 +181,7 @@ const HARMLESS_ROUTES: &[&str] = &[
     "addUsers", "removeUser", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
     "startRebalance", "stopRebalance", "addTenant", "setTenant", "setUserQuotas", "setSchema", "removeSchema",
     "getSsoTokens", "copyFromBackup", "compareFlow", "acquireApplyLock", "renewApplyLock", "releaseApplyLock",
+    "transferClient",
 ];
 
 /// A node with a key for each role.

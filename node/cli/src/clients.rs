@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use api::clients::{ClientEventInfo, ClientFilter, ClientInfo, ClientPage, KickRequest, Kicked, QueuedInfo};
+use api::clients::{
+    ClientEventInfo, ClientFilter, ClientInfo, ClientPage, KickRequest, Kicked, QueuedInfo, SessionOwner,
+};
 use api::messages::Purged;
 use api::presubscriptions::{SubscribeRequest, Subscribed, SubscriptionRequest};
 use api::subscriptions::SubscriptionInfo;
@@ -60,6 +62,13 @@ pub async fn run(command: ClientsCommand, format: Format) -> Result<(), Failure>
             let purged: Purged = api.delete(&format!("{}/queue", path(&client))).await?;
             out::say(&format!("messages discarded from the queue of {name}: {}", purged.purged));
             out::done(format, &purged)
+        }
+        ClientsCommand::Transfer { api, client, user } => {
+            let owner = SessionOwner { user };
+            Api::new(api.api).put::<()>(&format!("{}/owner", path(&client)), &owner).await?;
+            let (client, user) = (out::printable(&client), out::printable(&owner.user));
+            out::say(&format!("the session of {client} now belongs to {user}"));
+            out::done(format, &owner)
         }
         ClientsCommand::Subscribe { api, client, subscriptions, session_expiry } => {
             let seconds = |time: Duration| u32::try_from(time.as_secs().max(1)).unwrap_or(u32::MAX);

@@ -1,7 +1,7 @@
 //! What every command prints with `-o json`. The reference and the schemas are generated from this table, and
 //! tests compare it with the commands and their output.
 
-use api::clients::{ClientInfo, QueuedInfo};
+use api::clients::{ClientInfo, QueuedInfo, SessionOwner};
 use api::configuration::{ConfigKey, Reloaded, RunningConfig};
 use api::delayed::{DelayedCleared, DelayedInfo};
 use api::flows::{FlowDetails, FlowInfo, FlowResult, FlowsImported};
@@ -88,6 +88,7 @@ pub const VERBS: &[(&str, Prints)] = &[
     ("clients show", document::<super::clients::ClientDetails>()),
     ("clients queue", document::<Vec<QueuedInfo>>()),
     ("clients purge", document::<Purged>()),
+    ("clients transfer", document::<SessionOwner>()),
     ("clients subscribe", document::<Vec<SubscribedFilter>>()),
     ("clients unsubscribe", document::<out::Removed<Vec<String>>>()),
     ("clients kick", document::<clients::Ended>()),

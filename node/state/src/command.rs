@@ -242,6 +242,11 @@ pub enum Command {
     PurgeSession {
         client: Arc<str>,
     },
+    /// Gives a persistent session to another user, and closes its connection.
+    TransferSession {
+        client: Arc<str>,
+        user: Arc<str>,
+    },
     Archive(crate::ArchiveCommand),
     /// Adds messages to one stream or work queue without publishing them, as many as it has room for.
     Append {

@@ -35,7 +35,7 @@ pub enum Outcome {
     Refused(Refusal),
     /// Of `Claim`: a quota has no room for it; nothing was done.
     OverQuota(crate::QuotaExceeded),
-    /// Of `Claim`: an older connection stays; nothing was done.
+    /// Of `Claim`: an earlier claim stays; nothing was done.
     Occupied(Conflict),
     /// Of a new delayed message. `None`: the message was dropped because of the limits.
     Delayed {
@@ -47,13 +47,15 @@ pub enum Outcome {
     Stale,
 }
 
-/// What two conflicting connections have in common.
+/// Why a claim competes with an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// The client id.
+    /// Both have the same client ID.
     ClientId,
-    /// The user and the kind of device.
+    /// Both have the same user and kind of device.
     Device,
+    /// The client ID belongs to another user.
+    OtherUser,
 }
 
 /// What became of one subscription of a `Subscribe`.

@@ -185,6 +185,14 @@ pub struct QueuedInfo {
     pub sent: Option<bool>,
 }
 
+/// Body of `PUT /api/v1/clients/{id}/owner`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SessionOwner {
+    /// The only user who may resume the session, as any authenticator names it.
+    pub user: String,
+}
+
 /// Body of `POST /api/v1/clients/kick`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -246,6 +246,11 @@ fn clients() -> Vec<Route> {
             .for_tenants()
             .named("purgeClientQueue", "Discard the messages queued for a persistent session")
             .fails(&[Conflict, Timeout]),
+        // The new owner can read the queue.
+        put(ADMIN, "/api/v1/clients/{id}/owner", clients::transfer::set)
+            .for_tenants()
+            .named("transferClient", "Give a persistent session to another user")
+            .fails(&[Conflict, Timeout]),
         get(VIEWER, "/api/v1/users/{name}/presence", clients::presence::show)
             .for_tenants()
             .named("getUserPresence", "Get a user's online status and connected clients"),

@@ -114,6 +114,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
             r#"{"filter":"to/later","result":"added"}"#,
         ),
         ("purgeClientQueue", "/api/v1/clients/later/queue", none.clone(), 200, r#""purged":0"#),
+        ("transferClient", "/api/v1/clients/later/owner", json!({ "user": "heir" }), 200, "null"),
         ("unsubscribeClient", "/api/v1/clients/later/subscriptions?filter=t/%23", none.clone(), 200, "null"),
         ("setGroup", "/api/v1/groups/42", json!({ "subscriptions": ["im/${group}"] }), 200, r#""members":0"#),
         ("changeMembers", "/api/v1/groups/42/members", json!({ "add": ["ann"] }), 200, r#""members":1"#),

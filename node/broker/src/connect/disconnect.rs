@@ -124,6 +124,15 @@ impl DisconnectHandler {
         self.node.log.change(Command::Claim(claim)).await.map(drop)
     }
 
+    /// Gives a persistent session to another user, and closes its connection.
+    ///
+    /// # Errors
+    /// See [`ChangeFailed`].
+    pub async fn transfer_session(&self, client: &str, user: &str) -> Result<(), ChangeFailed> {
+        let command = Command::TransferSession { client: client.into(), user: user.into() };
+        self.node.log.change(command).await.map(drop)
+    }
+
     /// Discards a persistent session's queue, and returns the number of messages.
     ///
     /// # Errors

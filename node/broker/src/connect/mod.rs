@@ -192,7 +192,7 @@ impl ConnectHandler {
         }
     }
 
-    /// Step 2: proposes the claim, after a flush of the previous owner's node if a will is at stake.
+    /// Step 2: proposes the claim, after a flush of the previous owner's node if its DISCONNECT matters.
     fn claim(self: &Arc<Self>, mut pending: PendingConnect) {
         // If this takes too long, the client is refused meanwhile and may connect elsewhere. Then this claim must not
         // follow that one. If it is in a log already, `accept` releases the client id.
@@ -211,13 +211,13 @@ impl ConnectHandler {
         self.node.log.submit(proposal, move |result| this.claim_applied(pending, result));
     }
 
-    /// The node whose connection this claim would end with a will. The client may have sent DISCONNECT there a moment
-    /// ago, which discards the will only if it is committed first [MQTT-3.14.4-3].
+    /// The node where the client may have sent DISCONNECT a moment ago. That discards its will [MQTT-3.14.4-3], and frees its
+    /// client ID for another login, only if it is committed first.
     fn node_to_flush(&self, pending: &PendingConnect) -> Option<NodeId> {
         if pending.has_flushed {
             return None;
         }
-        let node = self.node.state().sessions().node_of_displaced_will(&pending.claim)?;
+        let node = self.node.state().sessions().node_to_flush(&pending.claim)?;
         // The clients of a node that has just died must not wait for it.
         (node == self.node.me || self.node.forwarder.is_connected(node)).then_some(node)
     }
@@ -369,6 +369,10 @@ fn refuse_conflict(conn: &Arc<Conn>, conflict: Conflict) {
         Conflict::ClientId => {
             Reason::new(ReasonCode::ClientIdentifierNotValid, "client ID is already in use")
         }
+        Conflict::OtherUser => Reason::new(
+            ReasonCode::ClientIdentifierNotValid,
+            "client ID belongs to another user: choose another, or run `rookery clients transfer`",
+        ),
         Conflict::Device => {
             Reason::new(ReasonCode::QuotaExceeded, "the user is connected from another device of this kind")
         }

@@ -109,6 +109,7 @@ impl Traits {
             Command::Publish(publish) => Work.awaited_if(publish.message.retain),
             // A claim for nobody is an operator's kick.
             Command::Claim(claim) => Work.awaited_if(claim.claimant == state::Claimant::Nobody),
+            Command::TransferSession { .. } => Work.awaited(),
             Command::Settings(_) => Work.awaited().sweeping(),
             Command::Subscribe { .. }
             | Command::SubscribeClient { .. }

@@ -52,6 +52,17 @@ pub enum ClientsCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Give a persistent session, with its queue, to another user.
+    ///
+    /// Use this when a device changes its login. Its current connection is closed.
+    Transfer {
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The client ID.
+        client: String,
+        /// The username with which the device logs in from now on.
+        user: String,
+    },
     /// Add subscriptions on behalf of a connected or offline client. The client is not notified.
     #[command(after_long_help = "Examples:\n  \
         rookery clients subscribe sensor-7 'config/%c' 'news qos=0'\n  \

@@ -80,6 +80,10 @@ impl ClaimHandler<'_> {
             self.settle(other);
             self.backlog().follow_if_offline(other);
         }
+        if self.cluster.binds_sessions_to_users() && self.sessions.belongs_to_another_user(claim) {
+            self.backlog().follow_if_offline(&claim.client);
+            return Outcome::Occupied(Conflict::OtherUser);
+        }
         if claim.policy.refuse {
             if self.sessions.owner(&claim.client, &self.cluster.nodes).is_some() {
                 return Outcome::Occupied(Conflict::ClientId);
@@ -95,7 +99,7 @@ impl ClaimHandler<'_> {
             return Outcome::OverQuota(refusal.report(1, &mut self.cx.effects));
         }
         for other in others {
-            self.replace(&other);
+            self.disconnect(&other, Some(Conflict::Device), Gone::TakenOver);
         }
         let outcome = self.take_over(claim, Some(Conflict::ClientId));
         self.sessions.set_login(&claim.client, login);
@@ -120,11 +124,33 @@ impl ClaimHandler<'_> {
         outcome
     }
 
-    /// Ends a client's connection in favour of one with another client id. Its session stays.
-    fn replace(&mut self, client: &Arc<str>) {
+    /// `Command::TransferSession`.
+    pub(crate) fn transfer(&mut self, client: &Arc<str>, user: &Arc<str>) -> Outcome {
+        self.sweep(client);
+        // With an expiry interval of 0, it would end with the connection that is closed below.
+        if self.sessions.session(client).is_none_or(|session| session.expiry_s == 0) {
+            return Outcome::Unchanged(crate::Unchanged::NotFound);
+        }
+        if self.sessions.logins().user(client) == Some(&**user) {
+            return Outcome::Ok;
+        }
+        let before = self.presence().user_of(client);
+        self.disconnect(client, None, Gone::Server);
+        let login =
+            Login { user: Arc::clone(user), ..self.sessions.logins().get(client).unwrap_or_default() };
+        self.sessions.set_login(client, &login);
+        self.sessions.transfer_quota(client, &mut self.routing.quota);
+        self.tell_users(before);
+        // The session must not keep queueing for the groups of its previous user.
+        self.cluster.settings.groups.fall_behind(user);
+        Outcome::Ok
+    }
+
+    /// Ends a client's connection. Its session stays.
+    fn disconnect(&mut self, client: &Arc<str>, by: Option<Conflict>, why: Gone) {
         let Some((.., incarnation)) = self.sessions.owner(client, &self.cluster.nodes) else { return };
-        self.close_connection(client, Some(Conflict::Device));
-        self.tell_gone(client, Gone::TakenOver, self.cluster.clock_ms());
+        self.close_connection(client, by);
+        self.tell_gone(client, why, self.cluster.clock_ms());
         self.disown(&Release::new(Arc::clone(client), incarnation, WillFate::Fire));
     }
 

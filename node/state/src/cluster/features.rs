@@ -12,7 +12,7 @@
 use super::Cluster;
 use crate::NodeId;
 use crate::limits::QueueLimits;
-use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2, V0_3, V0_4};
+use crate::release::{V0_1_FIRST, V0_1_SECOND, V0_1_THIRD, V0_2, V0_3, V0_4, V0_5};
 
 impl Cluster {
     /// The cluster's level; 0: none has been agreed on yet.
@@ -321,6 +321,13 @@ impl Cluster {
     #[inline]
     pub(crate) fn checks_tenant_tokens(&self) -> bool {
         self.feature_level >= V0_4
+    }
+
+    /// A client ID belongs to the user who has claimed it, until its session ends or is
+    /// [transferred](crate::Command::TransferSession).
+    #[inline]
+    pub fn binds_sessions_to_users(&self) -> bool {
+        self.feature_level >= V0_5
     }
 
     /// A new API key displaces an expired one if the table is full.

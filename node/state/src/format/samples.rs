@@ -490,6 +490,7 @@ pub(super) fn samples_since_0_4() -> Samples {
         ),
         ("Withhold", Command::Withhold { client: "c".into(), incarnation: 3, positions: vec![8], acl: 5 }),
         ("Readmit", Command::Readmit { client: "c".into(), incarnation: 3, sent: 9 }),
+        ("TransferSession", Command::TransferSession { client: "c".into(), user: "ann".into() }),
         (
             "SiteHold",
             Command::Site(crate::SiteCommand::Hold {

@@ -169,6 +169,7 @@ commands! {
     [61] since V0_4: Site(command);
     [62] since V0_4: Withhold { client, incarnation, positions, acl };
     [63] since V0_4: Readmit { client, incarnation, sent };
+    [64] since V0_5: TransferSession { client, user };
 }
 
 // Snapshot items. The fields up to 0.2 are side records in format 1.

@@ -114,6 +114,7 @@ impl State {
             },
 
             Command::Claim(_)
+            | Command::TransferSession { .. }
             | Command::RouteAdd { .. }
             | Command::SharedMembers { .. }
             | Command::Publish(_)

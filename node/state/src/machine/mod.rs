@@ -283,6 +283,9 @@ impl State {
 
             Command::Claim(claim) => return self.claim_handler(cx).claim(claim),
             Command::Release(release) => return self.claim_handler(cx).release(release),
+            Command::TransferSession { client, user } => {
+                return self.claim_handler(cx).transfer(client, user);
+            }
             Command::Disconnecting { client, incarnation, discards_will, expiry_s } => {
                 return self.sessions.disconnecting(client, *incarnation, *discards_will, *expiry_s);
             }

@@ -400,6 +400,11 @@ impl Sessions {
         clients.filter_map(|client| self.get(client))
     }
 
+    /// Whether another user has the client ID. Anyone may adopt a session that has no user.
+    pub(crate) fn belongs_to_another_user(&self, claim: &Claim) -> bool {
+        self.logins.user(&claim.client).is_some_and(|owner| claim.user().is_none_or(|user| **user != *owner))
+    }
+
     /// The fence of [`Claim::seen`].
     pub(crate) fn displaces_newer(&self, claim: &Claim, seen: Incarnation, origin: EpochId) -> bool {
         self.displaced(claim).any(|old| old.incarnation() > seen && old.owner() != Some(origin))

@@ -53,8 +53,12 @@ impl<'a> SessionsView<'a> {
         self.sessions.last_incarnation
     }
 
-    /// The live node of a connection with a will that this claim would displace.
-    pub fn node_of_displaced_will(self, claim: &Claim) -> Option<NodeId> {
+    /// The live node of a connection whose DISCONNECT would change the outcome of this claim: it has a will that the claim
+    /// would publish, or it belongs to another user.
+    pub fn node_to_flush(self, claim: &Claim) -> Option<NodeId> {
+        if self.sessions.belongs_to_another_user(claim) {
+            return self.owner(&claim.client).map(|(node, ..)| node);
+        }
         let mut with_will = self.sessions.displaced(claim).filter(|old| old.has_will());
         with_will.find_map(|old| self.cluster.nodes.up(old.owner()?)).map(|(node, _)| node)
     }

@@ -179,7 +179,7 @@ fn a_fenced_log_in_displaces_nothing_newer_of_another_node() {
         let before = rig.state.sessions().last_incarnation();
         let newer = Claim { will: will("gone", 0), ..persistent("phone-1") };
         let newer = accepted(rig.log_in(2, newer, login("ann", "phone"), policy));
-        assert_eq!(rig.state.sessions().node_of_displaced_will(&log_in), Some(2), "{client}");
+        assert_eq!(rig.state.sessions().node_to_flush(&log_in), Some(2), "{client}");
 
         assert_eq!(rig.run(1, fenced(before)), Outcome::Stale, "{client}");
         assert_eq!(

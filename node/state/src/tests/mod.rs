@@ -57,6 +57,7 @@ mod takeover;
 mod tenant_features;
 mod tenant_shares;
 mod user_groups;
+mod users;
 mod walking;
 mod wall;
 mod withholding;

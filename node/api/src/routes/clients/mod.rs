@@ -5,6 +5,7 @@ pub mod kick;
 pub mod ordered;
 pub mod presence;
 pub mod queue;
+pub mod transfer;
 pub mod worst;
 
 use std::cell::RefCell;

@@ -175,7 +175,7 @@ impl UserGroups {
     }
 
     /// Its clients are looked at again, from the first one on.
-    fn fall_behind(&mut self, user: &Arc<str>) {
+    pub(crate) fn fall_behind(&mut self, user: &Arc<str>) {
         self.behind.insert(Arc::clone(user), Box::default());
     }
 

@@ -16,6 +16,7 @@ const sentences: typeof en.sentences = {
   client_kicked: '断开客户端 {name}',
   client_queue_purged: '清空客户端 {name} 的队列',
   client_subscribed: '为客户端 {client} 添加订阅[ {filters}]',
+  client_transferred: '转移客户端 {name} 的会话',
   client_unsubscribed: '取消客户端 {client} 对 {filter} 的订阅',
   clients_kicked: '断开[ {count} 个]客户端[，条件：{filter}]',
   cluster_init: '在节点 {name} 上创建集群',
