@@ -40,6 +40,8 @@ enum Target {
     FlowStatement,
     FlowDeadLetters,
     Session,
+    /// The owner of a [`Session`].
+    User,
     /// The session of a bridged site.
     Site,
     SharedQueue,
@@ -106,6 +108,8 @@ const CASES: &[Case] = &[
         route: Some(("kickClient", "DELETE clients/away", "", OPERATOR)) },
     Case { target: Session, command: Some(("clients kick", "--like away", "queued messages (3)")),
         route: Some(("kickClients", "POST clients/kick", r#"{"filter": {"like": "away"}}"#, OPERATOR)) },
+    Case { target: User, command: Some(("users rm", "owner", "queued messages (3)")),
+        route: Some(("removeUser", "DELETE users/owner", "", ADMIN)) },
     Case { target: Site, command: Some(("bridge forget", "oslo --force", "queued messages (3)")),
         route: Some(("forgetSite", "DELETE sites/oslo?force=true", "", OPERATOR)) },
     Case { target: SharedQueue, command: Some(("clients kick", "away", "queued for $share/g/t are discarded")),
@@ -159,7 +163,7 @@ const HARMLESS_COMMANDS: &[&str] = &[
     "tls rotate-ca", "events", "alarms",
     "dev", "serve", "cluster init", "cluster token", "cluster join", "cluster status", "cluster members",
     "cluster rotate-ca", "cluster transfer-leader", "node ready", "node drain", "node undrain", "clients queue",
-    "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users rm", "users presence",
+    "clients subscribe", "stream read", "queue add", "queue dead redrive", "users add", "users presence",
     "users generate", "clients transfer",
     "users import", "users scram", "groups join", "rules set", "rules add", "rules rm", "rules import", "acl check",
     "ban add", "ban rm", "apikey add", "apikey rm", "bridge add", "flow add", "flow test", "flow pause", "flow resume", "flow export",
@@ -178,7 +182,7 @@ const HARMLESS_ROUTES: &[&str] = &[
     "initCluster", "addJoinToken", "transferLeader", "rotateCa", "drainNode", "undrainNode", "reloadConfig", "setLog",
     "resetLog", "subscribeClient", "publish", "addStream", "addQueue", "setQueue", "redriveDeadLetters",
     "redriveDeadLetter", "pauseFlow", "resumeFlow", "testFlow", "startTrace", "stopTrace", "removeTrace", "setUser",
-    "addUsers", "removeUser", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
+    "addUsers", "setRules", "checkRules", "ban", "liftBan", "addApiKey", "removeApiKey",
     "startRebalance", "stopRebalance", "addTenant", "setTenant", "setUserQuotas", "setSchema", "removeSchema",
     "getSsoTokens", "copyFromBackup", "compareFlow", "acquireApplyLock", "renewApplyLock", "releaseApplyLock",
     "transferClient",
@@ -249,7 +253,7 @@ impl Lab {
             FlowBacklog => self.get("queues/flow:f", "/jobs"),
             FlowStatement => self.get("flows/f", "/definition/sql"),
             FlowDeadLetters => self.get("queues/flow:f", "/dead_letters"),
-            Session => self.get("clients/away", "/queued"),
+            Session | User => self.get("clients/away", "/queued"),
             Site => self.get("clients/oslo", "/queued"),
             SharedQueue => json!(self.cluster.metric(1, "rookery_shared_waiting") as u64),
             Group => self.get("groups/crew", ""),
@@ -318,6 +322,12 @@ impl Lab {
                 let body = json!({ "subscriptions": [format!("{filter} qos=1")], "session_expiry_s": 3600 });
                 self.expect("POST clients/away/subscriptions", &body.to_string());
                 self.publish("t");
+            }
+            User => {
+                self.expect("PUT rules", r#"{"rules": ["allow any #"]}"#);
+                self.expect("PUT users/owner", r#"{"password": "a-long-passphrase"}"#);
+                self.create(Session);
+                self.expect("PUT clients/away/owner", r#"{"user": "owner"}"#);
             }
             Site => {
                 self.request("admin", "DELETE clients/oslo", "");

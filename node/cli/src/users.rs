@@ -9,7 +9,7 @@ use std::io::{IsTerminal as _, stderr, stdin};
 use std::num::NonZeroU32;
 use std::path::Path;
 
-use api::presence::UserPresence;
+use api::presence::{USER_CLIENTS_MAX, UserPresence};
 use api::settings::{UserInfo, UserPage, UserRequest};
 use auth::UserTable;
 use auth::scram::{SALT_BYTES, Verifier};
@@ -59,9 +59,17 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
             out::done(format, &Added { user: name })
         }
         UsersCommand::Generate(args) => generate::run(&Api::new(args.api.api.clone()), &args, format).await,
-        UsersCommand::Rm { api, name } => {
-            Api::new(api.api).delete::<()>(&path(&name)).await?;
-            out::say(&format!("removed {} and disconnected its clients", out::printable(&name)));
+        UsersCommand::Rm { api, name, keep_sessions, yes } => {
+            let (api, shown) = (Api::new(api.api), out::printable(&name));
+            if !keep_sessions
+                && out::will_prompt(yes)
+                && let Some(loss) = removal_loss(&api, &name).await?
+            {
+                out::confirm(&format!("Remove {shown} and discard {loss}?"), yes)?;
+            }
+            let query = if keep_sessions { "?keep_sessions=true" } else { "" };
+            api.delete::<()>(&format!("{}{query}", path(&name))).await?;
+            out::say(&format!("removed {shown} and disconnected its clients"));
             out::done(format, &out::Removed { removed: name })
         }
         UsersCommand::Presence { api, name } => {
@@ -79,6 +87,15 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
             scram(&name, &password_file, iterations, format)
         }
     }
+}
+
+/// Describes the queued messages that removing the user would discard, if any.
+pub(crate) async fn removal_loss(api: &Api, name: &str) -> Result<Option<String>, Failure> {
+    let UserPresence { clients, .. } = api.get(&format!("{}/presence", path(name))).await?;
+    let queued: u64 = clients.iter().filter_map(|client| client.queued).sum();
+    let is_partial = clients.len() == USER_CLIENTS_MAX;
+    let bound = if is_partial { "at least " } else { "" };
+    Ok((queued > 0 || is_partial).then(|| format!("the queued messages ({bound}{queued}) of its sessions")))
 }
 
 async fn add(

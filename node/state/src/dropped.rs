@@ -28,7 +28,7 @@ pub enum DropReason {
     Disconnected,
     /// The log or the stream to another node had no room for a publish at QoS 0.
     Overloaded,
-    /// An operator purged a session, a work queue or its dead letters, or a queued message was erased from its stream.
+    /// An operator purged a session, a work queue or its dead letters, or removed the session's user; or a queued message was erased from its stream.
     Purged,
     /// No node could read the stored message, and an operator discarded it.
     Unreadable,

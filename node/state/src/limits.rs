@@ -145,6 +145,9 @@ impl Default for NodeLimits {
     }
 }
 
+/// The sessions that end in the command that removes their user. The leader's sweeps pace the rest, with their wills.
+pub const ENDED_WITH_USER_MAX: usize = 16;
+
 /// How many positions beyond the client's Receive Maximum are reserved for the owner, so that it need not
 /// wait for the log between acknowledgements.
 pub const RESERVE_AHEAD: usize = 1024;

@@ -56,6 +56,8 @@ pub enum Conflict {
     Device,
     /// The client ID belongs to another user.
     OtherUser,
+    /// A removed user of the same name still has sessions.
+    RemovedUser,
 }
 
 /// What became of one subscription of a `Subscribe`.

@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The most clients that [`UserPresence`] lists.
+pub const USER_CLIENTS_MAX: usize = 1_000;
+
 /// A user's clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserPresence {
@@ -30,4 +33,6 @@ pub struct UserClient {
     pub listener: Option<String>,
     /// Connection time, as Unix time in milliseconds; `null` if the client is offline.
     pub since_ms: Option<u64>,
+    /// Messages queued for its persistent session; `null` for a clean session.
+    pub queued: Option<u64>,
 }

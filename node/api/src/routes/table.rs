@@ -533,7 +533,7 @@ fn access() -> Vec<Route> {
             .fails(&[Conflict, Timeout]),
         delete(ADMIN, "/api/v1/users/{name}", settings::users::remove)
             .for_tenants()
-            .named("removeUser", "Remove a user")
+            .named("removeUser", "Remove a user with its sessions, memberships, quotas and delayed messages")
             .fails(&[Timeout]),
         get(ADMIN, "/api/v1/rules", settings::rules::show)
             .for_tenants()

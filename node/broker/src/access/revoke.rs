@@ -24,7 +24,7 @@ impl Acl {
             close_matching(clients.named(name), reason, |conn| is_user(conn, name));
         };
         match change {
-            Change::SetUser { name, .. } | Change::RemoveUser { name } => close_user(name),
+            Change::SetUser { name, .. } | Change::RemoveUser { name, .. } => close_user(name),
             Change::SetUsers { users, .. } => users.iter().for_each(|(name, _)| close_user(name)),
             Change::RotateUsers { users, .. } => {
                 let reason = Reason::new(ReasonCode::NotAuthorized, USER_CHANGED);

@@ -373,6 +373,10 @@ fn refuse_conflict(conn: &Arc<Conn>, conflict: Conflict) {
             ReasonCode::ClientIdentifierNotValid,
             "client ID belongs to another user: choose another, or run `rookery clients transfer`",
         ),
+        Conflict::RemovedUser => Reason::new(
+            ReasonCode::ServerUnavailable,
+            "the sessions of a removed user of this name are still being ended; try again",
+        ),
         Conflict::Device => {
             Reason::new(ReasonCode::QuotaExceeded, "the user is connected from another device of this kind")
         }

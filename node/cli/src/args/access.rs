@@ -154,12 +154,18 @@ pub enum UsersCommand {
         rookery users generate --names-file serials.txt --skip-existing --file new.csv\n  \
         rookery users generate sensor-17 --replace")]
     Generate(GenerateArgs),
-    /// Remove a user from the cluster and disconnect its clients.
+    /// Remove a user with its sessions, memberships, quotas and delayed messages.
     Rm {
         #[command(flatten)]
         api: ApiArgs,
         /// The username.
         name: String,
+        /// Remove only the credentials, for a user who moves to another authenticator.
+        #[arg(long)]
+        keep_sessions: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Show whether a user is online, and from which clients.
     Presence {

@@ -10,12 +10,14 @@ use super::request::path;
 use crate::client::Api;
 use crate::exit::Failure;
 use crate::streams::retention_loss;
+use crate::users::removal_loss;
 
 pub enum Risk {
     StreamRemoval,
     StreamUpdate(StreamRequest),
     QueueRemoval,
     FlowRemoval,
+    UserRemoval,
     /// With the condition under which a waiting message is dropped.
     FlowUpdate(String),
     /// Members of a group lose these shared subscriptions.
@@ -56,6 +58,7 @@ impl Risk {
             Self::FlowUpdate(condition) => flow_backlog(api, name, |status| status.waiting)
                 .await?
                 .map(|count| format!("those of its waiting messages ({count}) {condition}")),
+            Self::UserRemoval => removal_loss(api, name).await?,
             Self::Unsubscribe(filters) => Some(format!(
                 "the messages queued for {}, if no other subscriber remains",
                 filters.join(", ")

@@ -10,6 +10,7 @@ pub(crate) mod nodes;
 pub(crate) mod ownership;
 pub(crate) mod presubscribe;
 pub(crate) mod publish;
+mod removed_users;
 pub(crate) mod seen;
 pub(crate) mod shared;
 pub(crate) mod sites;

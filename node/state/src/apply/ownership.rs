@@ -73,6 +73,9 @@ impl ClaimHandler<'_> {
     /// Claims the client id, unless the claim's policy protects a conflicting connection.
     fn admit(&mut self, claim: &Claim, login: &Login) -> Outcome {
         self.cluster.clock.set_date(login.at_ms);
+        if !self.finish_removal(&login.user) {
+            return Outcome::Occupied(Conflict::RemovedUser);
+        }
         let others: Vec<Arc<str>> = self.sessions.of_same_device(claim).map(Arc::from).collect();
         // A connection whose node has died conflicts with no other.
         self.settle(&claim.client);
@@ -133,6 +136,9 @@ impl ClaimHandler<'_> {
         }
         if self.sessions.logins().user(client) == Some(&**user) {
             return Outcome::Ok;
+        }
+        if !self.finish_removal(user) {
+            return Outcome::Unchanged(crate::Unchanged::Conflict);
         }
         let before = self.presence().user_of(client);
         self.disconnect(client, None, Gone::Server);
@@ -295,7 +301,7 @@ impl ClaimHandler<'_> {
     }
 
     /// Does what is due for the client, if anything: its owner's epoch may have ended, its will may have to
-    /// fire, or its session may have expired.
+    /// fire, its session may have expired, or its user may have been removed.
     pub(crate) fn sweep(&mut self, client: &str) {
         let user = self.presence().user_of(client);
         self.settle(client);
@@ -306,6 +312,11 @@ impl ClaimHandler<'_> {
     /// As [`Self::sweep`], but the caller tells what has changed of the client's user. If the owner's epoch has ended,
     /// the connection ended at that moment.
     fn settle(&mut self, client: &str) {
+        if self.is_of_removed_user(client) {
+            self.close_connection(client, None);
+            self.tell_gone(client, Gone::Server, self.cluster.clock_ms());
+            return self.end(client, DropReason::Purged);
+        }
         let Some(claimed) = self.sessions.get(client) else { return };
         let Some(owner) = claimed.owner() else {
             return self.expire(client);

@@ -324,7 +324,7 @@ impl Cluster {
     }
 
     /// A client ID belongs to the user who has claimed it, until its session ends or is
-    /// [transferred](crate::Command::TransferSession).
+    /// [transferred](crate::Command::TransferSession). Removing a user ends its sessions.
     #[inline]
     pub fn binds_sessions_to_users(&self) -> bool {
         self.feature_level >= V0_5

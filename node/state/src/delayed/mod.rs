@@ -120,6 +120,19 @@ impl DelayedMessages {
         Some(delayed)
     }
 
+    /// Removes the messages that a user has published, and returns them.
+    pub(crate) fn remove_of_user(&mut self, user: &Arc<str>) -> Vec<Arc<Delayed>> {
+        if self.charged_bytes(&Owner::User(Arc::clone(user))) == 0 {
+            return Vec::new();
+        }
+        let is_own =
+            |delayed: &Delayed| delayed.sender.as_ref().is_some_and(|by| by.user.as_ref() == Some(user));
+        let all = (0..CowMap::<()>::shards()).flat_map(|shard| self.messages.shard(shard));
+        let ids: Vec<DelayedId> =
+            all.filter(|(_, delayed)| is_own(delayed)).filter_map(|(id, _)| id.parse().ok()).collect();
+        ids.into_iter().filter_map(|id| self.remove(id)).collect()
+    }
+
     /// Whether one more message fits within the limits and its publisher's quota.
     pub(crate) fn check_room(
         &self,

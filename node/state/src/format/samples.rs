@@ -295,7 +295,7 @@ fn settings() -> Samples {
         ("SetUser", Change::SetUser { name: name(), user: user() }),
         ("SetUsers", Change::SetUsers { users: Arc::from([(name(), user())]), replace: true }),
         ("RenewVerifier", Change::RenewVerifier { name: name(), user: user() }),
-        ("RemoveUser", Change::RemoveUser { name: name() }),
+        ("RemoveUser", Change::RemoveUser { name: name(), keeps_sessions: false }),
         ("SetRules", Change::SetRules { rules, expected: Some(3) }),
         ("Ban", Change::Ban { banned: banned(), reason: "why".into(), for_ms: Some(9) }),
         ("LiftBan", Change::LiftBan { banned: banned() }),
@@ -490,6 +490,10 @@ pub(super) fn samples_since_0_4() -> Samples {
         ),
         ("Withhold", Command::Withhold { client: "c".into(), incarnation: 3, positions: vec![8], acl: 5 }),
         ("Readmit", Command::Readmit { client: "c".into(), incarnation: 3, sent: 9 }),
+        (
+            "RemoveCredentials",
+            Command::Settings(Change::RemoveUser { name: "ann".into(), keeps_sessions: true }),
+        ),
         ("TransferSession", Command::TransferSession { client: "c".into(), user: "ann".into() }),
         (
             "SiteHold",

@@ -65,7 +65,7 @@ commands! {
     [20] since V0_1_FIRST: Draw { filter, max };
 
     [21, 0] since V0_1_FIRST: Settings(Change::SetUser { name, user });
-    [21, 1] since V0_1_FIRST: Settings(Change::RemoveUser { name });
+    [21, 1] since V0_1_FIRST: Settings(Change::RemoveUser { name; 1 => keeps_sessions since V0_5 });
     [21, 2] since V0_1_FIRST: Settings(Change::SetRules { rules, expected });
     [21, 3] since V0_1_FIRST: Settings(Change::Ban { banned, reason, for_ms });
     [21, 4] since V0_1_FIRST: Settings(Change::LiftBan { banned });
@@ -216,6 +216,7 @@ fields! {
         23 => row_id_cutover since V0_4,
         24 => refused_runs since V0_4,
         25 => apply_locks since V0_4,
+        26 => removed_users since V0_5,
     }
     GroupCursor {}
     History {}

@@ -439,6 +439,11 @@ impl State {
         {
             self.forget_tenant(tenant, *at_ms);
         }
+        if let Change::RemoveUser { name, keeps_sessions: false } = change
+            && self.cluster.binds_sessions_to_users()
+        {
+            self.forget_user(name, cx);
+        }
         if let Change::RemoveFlow { name } = change {
             self.flow_handler(cx).remove_flow_queue(name);
         }
@@ -446,6 +451,20 @@ impl State {
             self.birth_handler(cx).flow_changed(name);
         }
         Outcome::Ok
+    }
+
+    /// Ends all that a later user of this name would otherwise inherit.
+    fn forget_user(&mut self, user: &Arc<str>, cx: &mut Context) {
+        self.claim_handler(cx).end_sessions_of(user);
+        self.cluster.settings.groups.remove_member(user);
+        for delayed in self.delayed.remove_of_user(user) {
+            self.routing.usage.release_delayed(&delayed);
+            self.seen.delayed_forbidden += 1;
+        }
+        if self.cluster.settings.user_quotas(user).is_some() {
+            let quotas = crate::Quotas::default();
+            self.change_settings(&Change::SetUserQuotas { user: Arc::clone(user), quotas }, cx);
+        }
     }
 
     /// Whether a tick to `now_ms` may change what clients see, other than through a later command.
@@ -478,6 +497,7 @@ impl State {
             cluster.settings.groups.retry_starved();
         }
         follow_groups(cluster, routing, sessions, queues, delayed, cx);
+        self.claim_handler(cx).finish_removals();
     }
 
     fn claim_handler<'a>(&'a mut self, cx: &'a mut Context) -> ClaimHandler<'a> {

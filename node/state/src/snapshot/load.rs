@@ -157,6 +157,7 @@ impl Loader {
             archive,
             credit,
             starved_users,
+            removed_users,
             identity,
             apply_locks,
         } = globals;
@@ -183,6 +184,7 @@ impl Loader {
         cluster.credit = credit;
         cluster.settings.apply_locks = apply_locks;
         cluster.settings.groups.starved = starved_users;
+        cluster.settings.removed_users = removed_users;
         cluster.settings.flows.restore_revision(flows_revision);
         for (epoch_id, pressure) in pressures {
             cluster.set_pressure(epoch_id, pressure);

@@ -38,7 +38,7 @@ fn a_claim_with_an_old_credential_displaces_nothing() {
     let changes = [
         Change::SetUser { name: name.clone(), user: user().0 },
         Change::SetUsers { users: [(name.clone(), user().0)].into(), replace: true },
-        Change::RemoveUser { name: name.clone() },
+        Change::RemoveUser { name: name.clone(), keeps_sessions: false },
     ];
     for change in changes {
         let (mut rig, (user, revisions)) = (Rig::new(2), user());
@@ -115,7 +115,7 @@ fn a_previous_credential_lasts_until_its_grace_period_ends_or_the_user_changes()
         (Some(rotate(&new, 0)), 1),
         (Some(rotate(&user().0, 10_000)), 1),
         (Some(Command::Settings(Change::SetUser { name: name.clone(), user: user().0 })), 1),
-        (Some(Command::Settings(Change::RemoveUser { name: name.clone() })), 1),
+        (Some(Command::Settings(Change::RemoveUser { name: name.clone(), keeps_sessions: false })), 1),
     ];
     for (ending, elapsed_ms) in endings {
         let mut rig = Rig::new(1);

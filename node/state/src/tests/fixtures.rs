@@ -42,7 +42,7 @@ fn settings() -> Vec<(String, Change)> {
     let banned = |kind, value| Banned::parse(kind, value).expect("a ban");
     let rules = Rules(Arc::new(["allow user u publish qos=1 a/%c/#".parse().expect("a rule")]));
     let all = [
-        Change::RemoveUser { name: "user".into() },
+        Change::RemoveUser { name: "user".into(), keeps_sessions: false },
         Change::SetRules { rules, expected: Some(3) },
         Change::Ban { banned: banned("client", "c"), reason: "why".into(), for_ms: Some(9) },
         Change::Ban { banned: banned("user", "u"), reason: "".into(), for_ms: None },

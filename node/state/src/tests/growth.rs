@@ -200,7 +200,7 @@ fn an_operator_can_ban_revoke_and_remove_without_credit_or_quota() {
         set_group(GROUP, &["a"]),
         set_flow("{}"),
         Command::Settings(Change::RemoveGroup { name: GROUP.into() }),
-        Command::Settings(Change::RemoveUser { name: FLEET.into() }),
+        Command::Settings(Change::RemoveUser { name: FLEET.into(), keeps_sessions: false }),
     ] {
         assert_eq!(run(&mut rig, command.clone()), Outcome::Ok, "{command:?}");
     }
@@ -321,7 +321,10 @@ fn the_users_of_a_tenant_stop_at_its_share_and_leave_credit_for_others() {
     assert_eq!(run(&mut rig, add(name("other", 0))), Outcome::Ok);
 
     for n in 0..added {
-        run(&mut rig, Command::Settings(Change::RemoveUser { name: name("acme", n).into() }));
+        run(
+            &mut rig,
+            Command::Settings(Change::RemoveUser { name: name("acme", n).into(), keeps_sessions: false }),
+        );
     }
     assert_eq!(rig.state.settings().user_bytes.get("acme"), 0);
 }

@@ -1,4 +1,4 @@
-//! Finds what the leader has to sweep: due wills, expired sessions, and the claims and routes of ended epochs.
+//! Finds what the leader has to sweep: due wills, expired sessions, those of removed users, and the claims and routes of ended epochs.
 
 use std::sync::Arc;
 
@@ -51,6 +51,9 @@ impl SweepView<'_> {
     ) -> Due {
         let mut due = Due::default();
         due.clients.extend(self.sessions.due(until_ms).take(max).cloned());
+        let of_removed =
+            self.cluster.settings.removed_users.iter().flat_map(|user| self.sessions.logins().of(user));
+        due.clients.extend(of_removed.take(max - due.clients.len()).map(|found| found.client.into()));
         due.more = due.clients.len() == max;
         let (claims, routes) = self.cluster.nodes.unswept();
         if claims {

@@ -19,7 +19,7 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
             json!({ "name": users.first().map(|(name, _)| name), "grace_ms": grace_ms })
         }
         Change::SetUsers { replace, .. } => json!({ "replace": replace }),
-        Change::RemoveUser { name }
+        Change::RemoveUser { name, .. }
         | Change::RemoveApiKey { name }
         | Change::SetFlow { name, .. }
         | Change::RemoveFlow { name }

@@ -8,6 +8,8 @@ use auth::{Directory as _, PasswordHash, User, lint, prepare_username};
 use axum::Extension;
 use axum::extract::State;
 use mqtt::tenant;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use server::{Member, Node};
 use state::{Change, Settings, SettingsTable, UserBatch};
 use util::env;
@@ -27,8 +29,6 @@ use crate::warning::Warning;
 /// Longest password that fits into a CONNECT, bytes.
 const PASSWORD_MAX_BYTES: usize = 65_535;
 const GRACE_MAX_S: u64 = 366 * 86_400;
-/// Most clients of a removed user that are searched for a persistent session.
-const LEFTOVER_CLIENTS_MAX: usize = 1_000;
 
 pub async fn list(
     State(node): State<Arc<Node>>,
@@ -146,11 +146,20 @@ pub(super) fn rotation(member: &Member, users: UserBatch, grace_s: u64) -> Resul
     Ok(Change::RotateUsers { users, grace_ms: grace_s * 1_000 })
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Removing {
+    /// Remove only the credentials, for a user who moves to another authenticator. Whoever logs in with this name next gets
+    /// its sessions, memberships, quotas and delayed messages.
+    #[serde(default)]
+    keep_sessions: bool,
+}
+
 pub async fn remove(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Extension(warning): Extension<Warning>,
     Name(name): Name,
+    Query(Removing { keep_sessions }): Query<Removing>,
 ) -> Reply<()> {
     let name = name_of(&name)?;
     run_to_completion(async move {
@@ -159,34 +168,11 @@ pub async fn remove(
         if member.broker.state().settings().user(&name).is_some() {
             first_user::authorize(&member, &caller, 1)?;
         }
-        change(&node, &caller, "user_removed", Change::RemoveUser { name: name.clone() }).await?;
-        warn_of_leftovers(&member, &name, &warning);
-        Ok(())
+        // Until the upgrade is complete, every removal keeps them.
+        let keeps_sessions = keep_sessions && member.broker.state().cluster().binds_sessions_to_users();
+        change(&node, &caller, "user_removed", Change::RemoveUser { name, keeps_sessions }).await
     })
     .await
-}
-
-/// Names what a later user of this name would get. It is not removed, because it belongs to a client ID or to the
-/// username, which other authenticators may vouch for as well.
-fn warn_of_leftovers(member: &Member, name: &str, warning: &Warning) {
-    let state = member.broker.state();
-    let sessions = state.sessions();
-    // Its clean sessions are still ending, and one user may have a million.
-    let mut clients = sessions.clients_of_user(name).take(LEFTOVER_CLIENTS_MAX);
-    let leftovers = [
-        (
-            clients.any(|found| sessions.has_session(found.client)),
-            "persistent sessions (`rookery clients kick`)",
-        ),
-        (state.cluster().has_groups(name), "group memberships (`rookery groups`)"),
-        (state.settings().user_quotas(name).is_some(), "quotas (`rookery users quotas`)"),
-    ];
-    let found: Vec<_> = leftovers.into_iter().filter_map(|(exists, what)| exists.then_some(what)).collect();
-    if !found.is_empty() {
-        let found = found.join(", ");
-        warning
-            .add(&format!("the username still has {found}; remove them before you give it to someone else"));
-    }
 }
 
 pub(super) fn name_of(name: &str) -> Result<Arc<str>, ApiError> {

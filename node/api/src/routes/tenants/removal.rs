@@ -158,7 +158,7 @@ impl Removal {
             Kind::ApiKey => self.commit(Change::RemoveApiKey { name: key.into() }).await,
             Kind::Flow => self.commit(Change::RemoveFlow { name: key.into() }).await,
             Kind::Client => wait_committed(broker.disconnect.end_session(key)).await,
-            Kind::User => self.commit(Change::RemoveUser { name: key.into() }).await,
+            Kind::User => self.commit(Change::RemoveUser { name: key.into(), keeps_sessions: false }).await,
             Kind::UserQuotas => {
                 self.commit(Change::SetUserQuotas { user: key.into(), quotas: Quotas::default() }).await
             }

@@ -15,6 +15,7 @@ use crate::definitions::irreversible;
 use crate::definitions::model::{Section, UserSpec};
 use crate::definitions::plan::{Action, Step};
 use crate::definitions::request::Request;
+use crate::definitions::risk::Risk;
 use crate::exit::{Exit, Failure};
 use crate::users::{FirstUser, password_as_text, text_password};
 use crate::{out, password};
@@ -138,6 +139,7 @@ impl Planner<'_> {
             if unlocked.contains(&step.name) {
                 step.irreversible.push(irreversible::PASSWORD_REMOVAL.to_owned());
             }
+            step.risk = Some(Risk::UserRemoval);
             self.steps.push(step);
         }
         Ok(())

@@ -75,8 +75,11 @@ pub enum Change {
         name: Arc<str>,
         user: User,
     },
+    /// Removes a user with its sessions, memberships, quotas and delayed messages.
     RemoveUser {
         name: Arc<str>,
+        /// Removes only the credentials, because another authenticator takes the name over.
+        keeps_sessions: bool,
     },
     /// Replaces all rules; with `expected`, only if that is their revision.
     SetRules {
@@ -220,6 +223,8 @@ pub struct Settings {
     pub(crate) groups: UserGroups,
     pub(crate) tenants: Tenants,
     pub(crate) apply_locks: ApplyLocks,
+    /// Removed users whose sessions the leader's sweeps have yet to end.
+    pub(crate) removed_users: Arc<BTreeSet<Arc<str>>>,
 }
 
 type Prefix = (bool, u8);
@@ -253,6 +258,7 @@ impl Settings {
             tenants,
             // Transient.
             apply_locks: _,
+            removed_users: _,
             // Removed with their users.
             previous: _,
             // Derived from these.
@@ -293,6 +299,8 @@ impl Settings {
             flows: _,
             // Removed with their users.
             previous: _,
+            // Ends with their sessions.
+            removed_users: _,
             // Derived from these.
             local_names: _,
             shapes: _,
@@ -342,7 +350,7 @@ impl Settings {
             Change::RotateUsers { users, grace_ms } => {
                 self.rotate_users(users, clock_ms.saturating_add(*grace_ms))?
             }
-            Change::RemoveUser { name } => self.remove_user(name)?,
+            Change::RemoveUser { name, .. } => self.remove_user(name)?,
             Change::RenewVerifier { name, user } => {
                 let before = self.users.get(name).ok_or(Unchanged::NotFound)?;
                 // A new salt would lock out the previous password's SCRAM clients.

@@ -99,7 +99,10 @@ fn a_verifier_is_renewed_while_the_password_is_the_same() {
     assert_eq!(settings.change(&renew(user(1, 600_000)), 0), Ok(true));
     assert_eq!(settings.change(&renew(user(1, 600_000)), 0), Ok(false));
     assert_eq!(iterations(&settings), Some(600_000));
-    assert_eq!(settings.change(&Change::RemoveUser { name: "ann".into() }, 0), Ok(true));
+    assert_eq!(
+        settings.change(&Change::RemoveUser { name: "ann".into(), keeps_sessions: false }, 0),
+        Ok(true)
+    );
     assert_eq!(iterations(&settings), None);
 }
 

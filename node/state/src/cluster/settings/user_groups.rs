@@ -134,9 +134,20 @@ impl UserGroups {
         if let Some(group) = self.all.get_mut(&name).filter(|_| changes) {
             let members = Arc::make_mut(&mut group.members);
             members.extend(joining.into_iter().map(Arc::clone));
-            members.retain(|user| !removed.contains(user));
+            removed.into_iter().for_each(|user| _ = members.remove(user));
         }
         Ok(changes)
+    }
+
+    /// Removes a user from all groups, under each spelling of its name.
+    pub(crate) fn remove_member(&mut self, user: &Arc<str>) {
+        let spellings = self.spellings.get(user).cloned().unwrap_or_default();
+        for name in spellings.iter().chain([user]) {
+            for group in self.of_users.get(name).cloned().unwrap_or_default().iter() {
+                // Only additions can fail.
+                let _ = self.set_members(group, &[], std::slice::from_ref(name));
+            }
+        }
     }
 
     fn joined(&mut self, name: &Arc<str>, user: &Arc<str>) {

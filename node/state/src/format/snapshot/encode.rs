@@ -171,6 +171,7 @@ impl Parts {
             credit: cluster.credit,
             apply_locks: cluster.settings.apply_locks.clone(),
             starved_users: cluster.settings.groups.starved.clone(),
+            removed_users: cluster.settings.removed_users.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),
             fencing_tokens: feeds.fencing_tokens,
             refused_runs: cluster.refused_runs.clone(),

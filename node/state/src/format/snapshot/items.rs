@@ -231,6 +231,8 @@ pub(crate) struct Globals {
     #[serde(skip)]
     pub starved_users: Arc<std::collections::BTreeSet<Arc<str>>>,
     #[serde(skip)]
+    pub removed_users: Arc<std::collections::BTreeSet<Arc<str>>>,
+    #[serde(skip)]
     pub identity: crate::ClusterIdentity,
     #[serde(skip)]
     pub apply_locks: crate::cluster::settings::apply_locks::ApplyLocks,

@@ -34,7 +34,8 @@ export default {
   noGrace: 'None',
   graceText: 'Both passwords work until it ends. Clients that still use the old one are then disconnected.',
   graceLeft: (time: string) => `Old password expires in ${time}`,
-  removeUserText: 'This user’s clients will be disconnected and can no longer log in.',
+  removeUserText:
+    'This user’s clients will be disconnected and can no longer log in. Its sessions, queued and delayed messages, group memberships and quotas will be deleted.',
   noUsers: 'No users yet',
   noUsersHelp: 'You can also configure authentication by certificate, JWT, HTTP callback or database.',
   cutOff: (count: string) => `${count} connected ${count === '1' ? 'client' : 'clients'} would be cut off`,
