@@ -128,6 +128,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has dropped messages in the last 5 minutes ({{ $labels.reason }}). The log lines `messages dropped` name a client and a topic; `rookery clients show` has the details."
+      - alert: RookeryMessagesWithheld
+        expr: max by (job) (rookery_withheld_messages) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The ACL of {{ $labels.job }} withholds {{ $value }} messages, which are dropped after 24 hours. Run `rookery alarms` to find a client, and correct the rule or remove its subscription."
       - alert: RookeryBacklogBudget
         expr: (rookery_backlog_bytes + rookery_backlog_index_bytes or rookery_backlog_bytes) / (rookery_backlog_budget_bytes > 0) >= 0.8
         for: 1m

@@ -290,7 +290,10 @@ impl Applier {
                     local.log.submit(Proposal::new(sponsor, Command::Replay { client, incarnation }), drop);
                 }
             }
-            Effect::Settings(change) => broker.acl.enforce(&change),
+            Effect::Settings(change) => {
+                broker.acl.enforce(&change);
+                broker.queues.withholding.review_soon(&broker.acl.follow_memberships(&change));
+            }
             Effect::Drain { node, epoch, drain } => {
                 if local.is_current(node, epoch) {
                     broker.drain.follow(drain);

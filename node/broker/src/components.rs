@@ -20,6 +20,7 @@ use crate::connect::rebalance::Rebalancer;
 use crate::deliver::Dispatcher;
 use crate::deliver::consumer::Consumers;
 use crate::deliver::queue::SessionQueues;
+use crate::deliver::withholding::WithheldSummary;
 use crate::index::{IndexLock, SubscriberIndex};
 use crate::lease::LeaseGate;
 use crate::node::LocalNode;
@@ -105,7 +106,7 @@ impl Broker {
         let admission = StateAdmission::new(&node, &index, &quotas);
         let acl = Acl::new(&node, &observers, config.permissions);
         let gate = LeaseGate::new(&node, config.lease_loss);
-        let queues = SessionQueues::new(&node, &acl, &backlogs, config.sharing.redeliver_refused);
+        let queues = SessionQueues::new(&node, &acl, &index, &backlogs, config.sharing.redeliver_refused);
         let consumers = Consumers::new(&node, &backlogs);
         let dispatcher = Dispatcher::new(&node, &acl, &index, &queues, &consumers);
         let shared = SharedSubscriptions::new(&node, &index, &dispatcher, config.sharing);
@@ -189,6 +190,10 @@ impl Broker {
 
     pub fn clients(&self) -> &Clients {
         &self.node.clients
+    }
+
+    pub fn withheld(&self) -> WithheldSummary {
+        self.queues.withholding.summary()
     }
 
     pub fn clock(&self) -> &ClusterClock {

@@ -84,6 +84,7 @@ pub use backlog::{BacklogBudget, BacklogStats, Backlogs};
 pub use components::{Broker, BrokerConfig};
 pub use connect::conflicts::ClientIdConflict;
 pub use deliver::consumer::{ConsumeError, Consumed, Consumer, Ended};
+pub use deliver::withholding::WithheldSummary;
 pub use lease::LeaseLossRules;
 pub use log::ChangeFailed;
 pub use log::credential::{inherit_credential, with_credential};

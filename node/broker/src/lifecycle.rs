@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use util::env;
 
 use crate::Broker;
-use crate::deliver::retained::{self, end_denied_replays};
+use crate::deliver::retained;
 use crate::leader::LeaderDuties;
 use crate::lease::monitor::{LeaseDependents, LeaseMonitor};
 use crate::node::tasks::{spawn_until, spawn_when_serving};
@@ -53,7 +53,7 @@ impl Broker {
         spawn_when_serving(node, stop, EarlyWorkers(self.subscriptions.clone()).run());
         spawn_when_serving(node, stop, self.queues.suspensions.clone().run());
         spawn_when_serving(node, stop, self.queues.withholding.clone().run(self.queues.clone()));
-        spawn_when_serving(node, stop, end_denied_replays(node.clone(), self.acl.clone()));
+        spawn_when_serving(node, stop, self.queues.withholding.clone().follow_rules());
         spawn_when_serving(node, stop, self.streams.clone().run());
         spawn_when_serving(node, stop, self.work_queues.clone().run());
         spawn_when_serving(node, stop, self.rebalancer.clone().run());

@@ -489,7 +489,7 @@ impl Run {
             known.stored.insert(seq, stored);
             known.stored.range(self.conn.queued().next_seq()..).map(|(_, stored)| stored.clone()).collect()
         };
-        let taken = self.conn.queued().deliver(&session::testing::fence(), &page, now_ms);
+        let taken = self.conn.queued().deliver(&session::testing::fence(), &page, None, now_ms);
         assert!(taken <= page.len());
     }
 

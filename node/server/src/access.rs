@@ -180,7 +180,7 @@ pub(super) fn permissions(config: &Config) -> Permissions {
         || config.auth_jwt.is_set()
         || config.auth_http.url.is_some()
         || config.auth_database.url.is_some();
-    Permissions { no_match: auth.no_match, recheck_subscriptions: auth.recheck_subscriptions, asks }
+    Permissions { no_match: auth.no_match, asks }
 }
 
 pub(super) fn log_in_rules(config: &ClientsConfig) -> LogInRules {

@@ -16,8 +16,8 @@ use super::outbound::Outbound;
 use super::status::{Framing, WriteState};
 use super::traffic::{Traffic, TrafficCounters};
 use super::{
-    Acks, Backpressure, Context, Deliveries, Durability, Event, Grant, Handshake, Limits, Metric, Namespace,
-    Outstanding, PacedDeliveries, PublishOrder, QueuedDeliveries, RetainedDeliveries, Transport,
+    Acks, Backpressure, Clearance, Context, Deliveries, Durability, Event, Grant, Handshake, Limits, Metric,
+    Namespace, Outstanding, PacedDeliveries, PublishOrder, QueuedDeliveries, RetainedDeliveries, Transport,
     WebSocketOutput, Writer,
 };
 use crate::overhead::Counted;
@@ -57,6 +57,7 @@ pub struct Conn {
     pub(super) out: Mutex<Outbound>,
     order: Mutex<Option<Box<PublishOrder>>>,
     pub(super) traffic: TrafficCounters,
+    clearance: Clearance,
     /// When the client was accepted, in seconds of [`Service::monotonic_ms`](super::Service::monotonic_ms).
     since_s: AtomicU32,
     /// The keep-alive in force; 0: none.
@@ -98,6 +99,7 @@ impl Conn {
             out: Mutex::new(Outbound::default()),
             order: Mutex::new(None),
             traffic: TrafficCounters::default(),
+            clearance: Clearance::default(),
             since_s: AtomicU32::new(0),
             keep_alive_s: AtomicU16::new(0),
             flags: AtomicU8::new(0),
@@ -163,6 +165,11 @@ impl Conn {
     /// The client's authenticated identity, if it has one.
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.get().map(|(principal, _)| principal)
+    }
+
+    #[inline]
+    pub fn clearance(&self) -> &Clearance {
+        &self.clearance
     }
 
     /// The client's tenant, once it has authenticated.

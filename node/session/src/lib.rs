@@ -9,6 +9,7 @@ mod acks;
 mod admission;
 mod backpressure;
 mod charge;
+mod clearance;
 mod closing;
 mod conn;
 mod counters;
@@ -40,13 +41,14 @@ mod writer;
 pub use acks::{Acks, FILTERS_AT_ONCE};
 pub use backpressure::Backpressure;
 pub use charge::held_bytes;
+pub use clearance::Clearance;
 pub use closing::Reason;
 pub use conn::{Conn, listener_name};
 pub use counters::{Counters, Metric, PacketKind, PublishRefusal};
 pub use deliver::{
     Copies, Delivered, Deliveries, Delivery, DeliveryInterest, DeliveryStage, GroupDelivery, JobNotSent,
     JobTicket, Outstanding, PacedDeliveries, QueuedDeliveries, RetainedDeliveries, SentMessage, Take,
-    Unacknowledged, Unsettled, drop_reason, packet_id_of,
+    Unacknowledged, Unsent, Unsettled, Verdict, WithheldLive, drop_reason,
 };
 pub use durability::Durability;
 pub use event::{Direction, Event};

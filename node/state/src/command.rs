@@ -205,7 +205,8 @@ pub enum Command {
         filter: Box<str>,
         suspend: bool,
     },
-    /// Sets aside the deliveries at these positions, which the ACL denies.
+    /// Sets aside the deliveries at these positions, which the ACL denies, unless another member of their shared
+    /// subscription can have them.
     Withhold {
         client: Arc<str>,
         incarnation: Incarnation,

@@ -145,7 +145,9 @@ pub use memory::{
     StateMemory, UserTotals, clean_subscription_cost, persistent_subscription_cost, stored_message_cost,
 };
 pub use outcome::{Added, Conflict, Outcome, Unchanged};
-pub use queues::{AclDigest, DeliveryPage, DeliveryStep, Loaded, Pending, QueueMemory, QueuedDelivery};
+pub use queues::{
+    AclDigest, DeliveryPage, DeliveryStep, Loaded, Pending, QueueMemory, QueuedDelivery, packet_id_of,
+};
 pub use quotas::{PublishRates, QuotaExceeded, QuotaKey, QuotaRefusal, QuotaScope, UsageReport};
 pub use record::{
     Address, Annotation, BY_TOPIC, Body, Failure, FailureReason, FeedId, FeedRange, Offset, Record,

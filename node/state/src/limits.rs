@@ -184,7 +184,11 @@ pub const FLOW_HOLES_MAX: usize = 16_384;
 /// The positions that an inbound flow remembers: 4,096, twice what the center can redeliver.
 pub const DOWNLINK_POSITIONS_BYTES: usize = 256 << 10;
 
-/// What a session may have withheld. Each message has an entry in memory, and the disk budget cannot evict it.
+/// How long a denied delivery is kept: long enough to notice the alarm and revert a mistake, but not so long that a later
+/// grant reveals a client's whole absence.
+pub const WITHHELD_FOR_S: u32 = 24 * 3_600;
+/// What a session sets aside. Each message has an entry in memory, and the disk budget cannot evict it, so the rest stays
+/// in the session's backlog.
 pub const WITHHELD_MAX: Size = Size { messages: 100_000, bytes: 64 << 20 };
 /// As [`WITHHELD_MAX`], while a node reports [`Pressure`](crate::Pressure).
 pub const WITHHELD_UNDER_PRESSURE: Size = Size { messages: 1_000, bytes: 1 << 20 };

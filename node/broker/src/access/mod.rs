@@ -2,6 +2,7 @@
 //! rules can only restrict that.
 
 pub mod authenticate;
+mod clearance;
 pub mod delivery;
 pub mod log_in;
 pub mod policy;
@@ -9,7 +10,6 @@ pub mod read;
 mod revoke;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use auth::{Ask, Membership, Rule, Rules, Subject};
@@ -17,6 +17,7 @@ use mqtt::QoS;
 use session::{Conn, Event, Metric};
 use state::State;
 
+use self::clearance::Generation;
 use self::policy::{Permissions, Policy};
 use crate::events::EventKind;
 use crate::node::LocalNode;
@@ -29,8 +30,7 @@ pub struct Acl {
     observers: Arc<Observers>,
     /// Read with every publish, without a lock.
     policy: ArcSwap<Policy>,
-    /// A copy of [`Permissions::recheck_subscriptions`] that is cheaper to read for each message.
-    rechecks: AtomicBool,
+    generation: Generation,
 }
 
 impl Acl {
@@ -42,7 +42,7 @@ impl Acl {
         Arc::new(Self {
             node: node.clone(),
             observers: observers.clone(),
-            rechecks: AtomicBool::new(permissions.recheck_subscriptions),
+            generation: Generation::default(),
             policy: ArcSwap::from_pointee(Policy { permissions, ..Policy::default() }),
         })
     }
@@ -55,19 +55,14 @@ impl Acl {
     /// Replaces what this node's configuration says about permissions.
     pub fn set_permissions(&self, permissions: Permissions) {
         self.policy.rcu(|now| Policy { permissions, ..Policy::clone(now) });
-        self.rechecks.store(permissions.recheck_subscriptions, Ordering::Release);
+        self.start_generation();
         self.node.notify_changed();
-    }
-
-    /// Whether a change of the ACL applies to all existing subscriptions.
-    #[inline]
-    pub(crate) fn rechecks_subscriptions(&self) -> bool {
-        self.rechecks.load(Ordering::Acquire)
     }
 
     /// Takes over the rules and users of `state`. `apply` calls it under the state's lock.
     pub(crate) fn follow(&self, state: &State) {
         self.policy.rcu(|now| Policy::new(state, now.permissions));
+        self.start_generation();
     }
 
     /// As [`Self::follow`], after a change of the settings. Most leave the policy as it is, and must not copy the rules.

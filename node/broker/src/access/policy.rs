@@ -14,8 +14,6 @@ use crate::log::Proposal;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permissions {
     pub no_match: NoMatch,
-    /// Every delivery is checked against the current ACL.
-    pub recheck_subscriptions: bool,
     /// Whether the configuration has a way to authenticate clients.
     pub asks: bool,
 }

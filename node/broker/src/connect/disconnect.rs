@@ -71,7 +71,7 @@ impl DisconnectHandler {
             return;
         }
         self.queues.flush_session(conn);
-        self.queues.withholding.flush(conn);
+        self.queues.flush_withheld(conn);
         // With the policy `refuse`, the client could not connect to another node before the release is committed.
         let blocks_reconnect = self.log_ins.conflict_policy().refuse;
         // The end of the epoch releases all claims at once, and the leader paces the sweeps that follow. Only a client's own

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use mqtt::{Message, Publication, QoS};
 use session::{Conn, Copies, Delivered, Delivery, GroupDelivery, Metric};
 use smallvec::SmallVec;
-use state::AtQos0;
+use state::{AtQos0, Subscription};
 
 use super::Dispatcher;
+use super::withholding::Withholding;
 use crate::index::Matches;
 use crate::index::subscribers::{Recipients, Subscriber};
 
@@ -24,15 +25,12 @@ pub(crate) struct Fanout<'a> {
     copies: Copies,
     /// The cluster's clock; 0 for a message that does not expire.
     now_ms: u64,
-    /// Whether the ACL is evaluated for clean sessions too.
-    rechecks: bool,
 }
 
 impl<'a> Fanout<'a> {
     pub(crate) fn new(dispatcher: &'a Dispatcher, publication: &'a Publication<'a>) -> Self {
         let now_ms = if publication.expires_at_ms == 0 { 0 } else { dispatcher.node.clock.now_ms() };
-        let rechecks = dispatcher.acl.rechecks_subscriptions();
-        Self { dispatcher, publication, copies: Copies::default(), now_ms, rechecks }
+        Self { dispatcher, publication, copies: Copies::default(), now_ms }
     }
 
     pub(crate) fn of(
@@ -43,12 +41,26 @@ impl<'a> Fanout<'a> {
         Self { copies: Copies::of(message.clone()), ..Self::new(dispatcher, publication) }
     }
 
-    fn deliver(&self, conn: &Arc<Conn>, qos: QoS, retain_as_published: bool, ids: &[u32]) -> Delivered {
+    fn deliver(&self, conn: &Arc<Conn>, qos: QoS, retain_as_published: bool, ids: &[u32]) {
         let delivery = self.delivery(qos, retain_as_published, ids, None);
-        match conn.deliveries().deliver(&delivery, &self.copies, self.now_ms) {
-            Delivered::TooEarly => self.after_retained(conn, &delivery),
-            delivered => delivered,
+        if !self.permits(conn, None, delivery.qos)
+            && !self.withholding().deny(conn, &delivery, None, &self.copies)
+        {
+            return;
         }
+        if conn.deliveries().deliver(&delivery, &self.copies, self.now_ms) == Delivered::TooEarly {
+            self.after_retained(conn, &delivery);
+        }
+    }
+
+    fn withholding(&self) -> &Withholding {
+        &self.dispatcher.queues.withholding
+    }
+
+    #[inline]
+    fn permits(&self, conn: &Arc<Conn>, share: Option<&str>, qos: QoS) -> bool {
+        conn.clearance().is_granted(self.dispatcher.acl.generation())
+            || self.withholding().permits(conn, self.publication.topic, share, qos)
     }
 
     fn after_retained(&self, conn: &Arc<Conn>, delivery: &Delivery<'_>) -> Delivered {
@@ -78,44 +90,39 @@ impl<'a> Fanout<'a> {
         filter: &str,
         share: Option<GroupDelivery>,
     ) -> Result<Delivered, Metric> {
-        let is_permitted = match member.conn.is_persistent() {
-            true => self.permits_persistent(&member.conn, Some(filter)),
-            false => !self.rechecks || self.permits_clean(member, Some(filter)),
-        };
-        if !is_permitted {
-            return Err(Metric::DroppedDenied);
-        }
         let options = member.options;
         let delivery = self.delivery(options.qos, options.retain_as_published, ids(&member.id), share);
+        if !self.permits(&member.conn, Some(filter), delivery.qos) {
+            return Err(Metric::DroppedDenied);
+        }
         match member.conn.deliveries().offer(&delivery, &self.copies, self.now_ms)? {
             Delivered::TooEarly => Ok(self.after_retained(&member.conn, &delivery)),
             delivered => Ok(delivered),
         }
     }
 
-    /// Without its queue, a persistent session gets messages only at QoS 0.
-    fn permits_persistent(&self, conn: &Conn, share: Option<&str>) -> bool {
-        self.dispatcher.acl.read_access(conn).permits_persistent(
-            self.publication.topic,
-            share,
-            QoS::AtMostOnce,
-        )
-    }
-
-    fn permits_clean(&self, Subscriber { conn, options, .. }: &Subscriber, share: Option<&str>) -> bool {
-        let (Dispatcher { acl, index, .. }, topic) = (self.dispatcher, self.publication.topic);
-        let matching = || index.read().matching_subscriptions(conn.id(), topic);
-        acl.read_access(conn).permits_message(topic, share, options.qos, matching)
+    /// Leaves a message that no member may have with one of them. Returns whether that was possible.
+    pub(crate) fn withhold_shared(&self, conn: &Arc<Conn>, filter: &str, moves: u8) -> bool {
+        let member = {
+            let index = self.dispatcher.index.read();
+            index.subscription(conn.id(), filter).zip(index.members(filter).map(|members| members.group))
+        };
+        let Some((Subscription { options, id, .. }, group)) = member else {
+            conn.deliveries().count_denied(self.publication);
+            return false;
+        };
+        let share = Some(GroupDelivery { group, moves });
+        let delivery = self.delivery(options.qos, options.retain_as_published, ids(&id), share);
+        if self.withholding().deny(conn, &delivery, Some(filter), &self.copies) {
+            conn.deliveries().deliver(&delivery, &self.copies, self.now_ms);
+        }
+        true
     }
 
     fn deliver_to(&self, subscriber: &Subscriber) -> bool {
         let publisher = self.publication.publisher;
         if subscriber.options.no_local && subscriber.conn.client() == publisher {
             return false;
-        }
-        if self.rechecks && !self.permits_clean(subscriber, None) {
-            subscriber.conn.deliveries().count_denied(self.publication);
-            return true;
         }
         let options = subscriber.options;
         self.deliver(&subscriber.conn, options.qos, options.retain_as_published, ids(&subscriber.id));
@@ -130,11 +137,7 @@ impl<'a> Fanout<'a> {
             if let Some(conn) =
                 self.dispatcher.node.clients.get(&to.client).filter(|conn| conn.is_persistent())
             {
-                if self.permits_persistent(&conn, None) {
-                    self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
-                } else {
-                    conn.deliveries().count_denied(self.publication);
-                }
+                self.deliver(&conn, QoS::AtMostOnce, to.retain_as_published, &to.subscription_ids);
             } else {
                 let copy = || self.copies.owned(self.publication);
                 self.dispatcher.consumers.pass(&to.client, copy);
@@ -152,10 +155,6 @@ impl<'a> Fanout<'a> {
         let copy_of = |s: &&Subscriber| (s.conn.id(), s.options.copy_key(s.id));
         all.sort_by_key(|s| (copy_of(s), s.id));
         for same in all.chunk_by(|a, b| copy_of(a) == copy_of(b)) {
-            if self.rechecks && !same.iter().any(|s| self.permits_clean(s, None)) {
-                same[0].conn.deliveries().count_denied(self.publication);
-                continue;
-            }
             let qos = same.iter().map(|s| s.options.qos).max().unwrap_or_default();
             let retain_as_published = same.iter().any(|s| s.options.retain_as_published);
             let mut ids: SmallVec<u32, 2> = same.iter().map(|s| s.id).filter(|id| *id != 0).collect();

@@ -8,7 +8,7 @@ mod progress;
 pub mod queue;
 pub mod retained;
 mod suspension;
-mod withholding;
+pub mod withholding;
 
 use std::sync::Arc;
 

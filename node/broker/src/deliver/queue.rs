@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use auth::Ask;
 use mqtt::{QoS, ReasonCode};
-use session::{Cause, Conn, Fence};
+use session::{Cause, Conn, Fence, Verdict};
 use state::{
-    Command, ConsumerId, DeliveryPage, DeliveryStep, Loaded, Outcome, QueueSeq, QueuedDelivery,
+    AclDigest, Command, ConsumerId, DeliveryPage, DeliveryStep, Loaded, Outcome, QueueSeq, QueuedDelivery,
     ReaderDelivery, reader_topic,
 };
 use util::env;
@@ -16,6 +17,7 @@ use super::withholding::Withholding;
 use crate::access::Acl;
 use crate::access::delivery::LastStream;
 use crate::backlog::Backlogs;
+use crate::index::IndexLock;
 use crate::log::Proposal;
 use crate::node::LocalNode;
 
@@ -38,6 +40,7 @@ impl SessionQueues {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         acl: &Arc<Acl>,
+        index: &Arc<IndexLock>,
         backlogs: &Arc<Backlogs>,
         redeliver_refused: bool,
     ) -> Arc<Self> {
@@ -48,7 +51,7 @@ impl SessionQueues {
             redeliver_refused,
             progress: Progress::default(),
             suspensions: Suspensions::new(node, acl),
-            withholding: Withholding::new(node, acl),
+            withholding: Withholding::new(node, acl, index),
         })
     }
 
@@ -73,7 +76,7 @@ impl SessionQueues {
                 self.backlogs.fill(ConsumerId::Session(client.clone()));
             }
             let had_room = self.deliver_page(&fence, conn, &page);
-            self.withholding.propose(self, conn, &page);
+            self.propose_withholding(conn, &page);
             if !had_room {
                 return None;
             }
@@ -138,60 +141,143 @@ impl SessionQueues {
         items: &[QueuedDelivery],
     ) -> bool {
         let (access, now_ms) = (self.acl.read_access(conn), self.node.clock.now_ms());
-        let is_unrestricted = items.is_empty() || access.is_unrestricted();
-        let is_plain = is_unrestricted && items.iter().all(|item| item.reader.is_none());
-        if is_plain && !self.withholding.is_outdated(conn, page) {
-            return conn.queued().deliver(fence, items, now_ms) == items.len();
-        }
+        let (mut last_stream, mut last_allowed) = (LastStream::default(), None::<&QueuedDelivery>);
         let _batch = session::WriteBatch::begin();
-        let send =
-            |item: &QueuedDelivery| conn.queued().deliver(fence, std::slice::from_ref(item), now_ms) == 1;
-        let send_permitted = |item: &QueuedDelivery| {
-            !self.withholding.would_overtake(conn, page, item.seq)
-                && send(with_reader_topic(item).as_ref().unwrap_or(item))
-        };
-        let (mut last_stream, mut last_share) = (LastStream::default(), None::<(&str, bool)>);
-        // One at a time, so that the ACL is not evaluated for deliveries that the window has no room for.
-        items.iter().all(|item| {
-            if is_unrestricted || item.received || access.permits_queued(item, &mut last_stream) {
-                return send_permitted(item);
-            }
-            if item.dup && item.qos == QoS::ExactlyOnce && item.share.is_none() {
-                if access.withholds(item) && self.withholding.can_pin(conn, item) {
-                    // It must keep its packet ID, so it stays in the window for the next connection.
-                    conn.queued().skip(item.seq);
-                    return true;
+        let is_unrestricted = items.is_empty() || access.is_unrestricted();
+        let mut rest = items;
+        while let Some(first) = rest.first() {
+            let withheld_under = conn.queued().withheld_under();
+            // The ACL is not evaluated for deliveries that the window has no room for.
+            let room = if is_unrestricted { usize::MAX } else { conn.queued().room().max(1) };
+            let allowed = rest.iter().take(room).take_while(|item| {
+                let is_allowed = is_unrestricted
+                    || item.received
+                    || last_allowed.is_some_and(|last| is_judged_alike(last, item))
+                    || access.judge_queued(item, &mut last_stream) == Verdict::Send;
+                last_allowed = (is_allowed && !item.received).then_some(*item);
+                is_allowed
+            });
+            let count = allowed.count();
+            let is_taken = match count {
+                0 => self.deny(fence, conn, first),
+                // Older deliveries that were withheld may be allowed by now, and go first.
+                _ => {
+                    !self.is_outdated(conn, page) && send(fence, conn, &rest[..count], withheld_under, now_ms)
                 }
-                // Only a PUBREL releases a packet id that the client may hold.
-                let is_new = item.seq >= conn.queued().next_seq();
-                let is_sent = send(&QueuedDelivery { received: true, ..item.clone() });
-                if is_new && is_sent {
-                    conn.deliveries().count_denied(&item.message.borrow());
-                }
-                return is_sent;
+            };
+            if !is_taken {
+                return false;
             }
-            if access.withholds(item) {
-                // The digest must not be newer than the decision, or a change in between would go unnoticed.
-                let acl = access.digest();
-                if access.permits_queued(item, &mut LastStream::default()) {
-                    return send_permitted(item);
-                }
-                self.withholding.withhold(conn, item, acl);
-                return true;
+            rest = &rest[count.max(1)..];
+        }
+        true
+    }
+
+    /// Withholds or drops a delivery. Returns whether its position was taken.
+    fn deny(self: &Arc<Self>, fence: &Fence, conn: &Arc<Conn>, item: &QueuedDelivery) -> bool {
+        let access = self.acl.read_access(conn);
+        let acl = access.digest();
+        let verdict = access.judge_queued(item, &mut LastStream::default());
+        if verdict == Verdict::Send {
+            // The ACL has just changed, which calls for another attempt.
+            self.withholding.review_soon(std::slice::from_ref(conn));
+            return false;
+        }
+        let holds_packet_id = item.dup && item.qos == QoS::ExactlyOnce;
+        let share = item.share.as_deref().filter(|_| !holds_packet_id);
+        let returns_to_group = share.is_some_and(|share| self.suspensions.denied(conn, share));
+        if verdict == Verdict::Withhold && !returns_to_group {
+            let (is_full, is_lossless) = {
+                let state = self.node.state();
+                (
+                    state.sessions().is_withholding_full(conn.client()),
+                    state.cluster().withholds_without_loss(),
+                )
+            };
+            // Release 0.4 would forget the packet ID, so the delivery waits for the end of the upgrade.
+            if is_full || (holds_packet_id && !is_lossless) {
+                self.withholding.watch(conn);
+                return false;
             }
-            if conn.queued().skip(item.seq) {
-                let returns_to_group = item.share.as_deref().is_some_and(|share| {
-                    last_share.take_if(|(known, _)| *known != share);
-                    last_share.get_or_insert_with(|| (share, self.suspensions.denied(conn, share))).1
-                });
-                if !returns_to_group {
-                    conn.deliveries().count_denied(&item.message.borrow());
-                }
-                // `Refused` hands a message of a shared subscription to another member.
-                self.note_progress(conn, &[(item.seq, DeliveryStep::Refused)]);
+            if conn.queued().withhold(item.seq, acl) {
+                self.acl.note_denied(conn, Ask::Subscribe { filter: item.message.topic(), qos: item.qos });
             }
-            true
-        })
+        } else if holds_packet_id {
+            // Only a PUBREL releases a packet id that the client may hold.
+            let is_new = item.seq >= conn.queued().next_seq();
+            let pubrel = QueuedDelivery { received: true, ..item.clone() };
+            if conn.queued().deliver(
+                fence,
+                &[pubrel],
+                conn.queued().withheld_under(),
+                self.node.clock.now_ms(),
+            ) == 0
+            {
+                return false;
+            }
+            if is_new {
+                conn.deliveries().count_denied(&item.message.borrow());
+            }
+        } else if conn.queued().skip(item.seq) {
+            if !returns_to_group {
+                conn.deliveries().count_denied(&item.message.borrow());
+            }
+            // `Refused` hands a message of a shared subscription to another member.
+            self.note_progress(conn, &[(item.seq, DeliveryStep::Refused)]);
+        }
+        item.seq < conn.queued().next_seq()
+    }
+
+    /// Whether the session has deliveries that were withheld under another ACL than the current one.
+    fn is_outdated(&self, conn: &Arc<Conn>, page: &DeliveryPage) -> bool {
+        let mut digests = page.withheld_under.into_iter().chain(conn.queued().withheld_under()).peekable();
+        if digests.peek().is_none() {
+            return false;
+        }
+        let current = self.acl.read_access(conn).digest();
+        digests.any(|digest| digest != current)
+    }
+
+    /// Proposes the withholding or the readmission that is due after a page. Delivery continues once it is applied.
+    fn propose_withholding(self: &Arc<Self>, conn: &Arc<Conn>, page: &DeliveryPage) {
+        if page.withheld_under.is_none() && conn.queued().withheld_under().is_none() {
+            return;
+        }
+        let Some((client, incarnation)) = conn.claim() else { return };
+        // Before the ACL is read, so that either this call or the task sees a change.
+        self.withholding.watch(conn);
+        let (this, client, conn) = (self.clone(), client.clone(), conn.clone());
+        // A command fails only if the epoch has ended, and with it the connection.
+        if let Some((positions, acl)) = conn.queued().begin_report() {
+            let command = Command::Withhold { client, incarnation, positions, acl };
+            self.node.log.submit(Proposal::of_node(command), move |result| {
+                if result.is_ok() {
+                    conn.queued().finish_report();
+                    this.deliver_queued(&conn);
+                }
+            });
+        } else if self.is_outdated(&conn, page)
+            && let Some(sent) = conn.queued().begin_readmit()
+        {
+            let command = Command::Readmit { client, incarnation, sent };
+            self.node.log.submit(Proposal::of_node(command), move |result| {
+                let next = this.node.state().sessions().position_from(conn.client(), sent);
+                if let (Ok(_), Some(next)) = (result, next) {
+                    conn.queued().finish_readmit(next);
+                    this.deliver_queued(&conn);
+                }
+            });
+        }
+    }
+
+    /// Reports the last withheld positions of a connection that has ended. Its successor would take them for sent.
+    pub(crate) fn flush_withheld(&self, conn: &Arc<Conn>) {
+        if let Some((client, incarnation)) = conn.claim()
+            && let Some((positions, acl)) = conn.queued().last_report()
+        {
+            let command = Command::Withhold { client: client.clone(), incarnation, positions, acl };
+            self.node.log.submit(Proposal::of_node(command), drop);
+        }
     }
 
     /// As [`Self::deliver_queued`], for all persistent sessions of this node.
@@ -268,6 +354,27 @@ impl SessionQueues {
             },
         );
     }
+}
+
+/// Returns whether there was room for all.
+fn send(
+    fence: &Fence,
+    conn: &Arc<Conn>,
+    items: &[QueuedDelivery],
+    withheld_under: Option<AclDigest>,
+    now_ms: u64,
+) -> bool {
+    let send =
+        |items: &[QueuedDelivery]| conn.queued().deliver(fence, items, withheld_under, now_ms) == items.len();
+    if items.iter().all(|item| item.reader.is_none()) {
+        return send(items);
+    }
+    items.iter().all(|item| send(std::slice::from_ref(with_reader_topic(item).as_ref().unwrap_or(item))))
+}
+
+fn is_judged_alike(one: &QueuedDelivery, other: &QueuedDelivery) -> bool {
+    (one.qos, one.stream, &one.share, one.reader.is_some(), one.message.topic())
+        == (other.qos, other.stream, &other.share, other.reader.is_some(), other.message.topic())
 }
 
 /// The delivery as a `$reader` gets it. `None`: its topic stays as it is.

@@ -2,12 +2,11 @@
 //! the client's window. The next page follows when the client has taken the last. Persistent sessions get
 //! theirs at QoS 1 and 2 through their queues instead.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use session::{Conn, Copies, Delivered, Delivery, WriteBatch};
 use state::State;
 use state::limits::REPLAY_VISITS_MAX;
-use util::env;
 
 use crate::access::Acl;
 use crate::node::LocalNode;
@@ -46,25 +45,12 @@ pub(crate) fn deliver_after(
     })
 }
 
-/// Ends the replays of subscriptions that a new ACL denies, if subscriptions are rechecked. A page is sent under the
-/// state's lock and the connection's, where the ACL cannot be evaluated. Never returns.
-pub(crate) async fn end_denied_replays(node: Arc<LocalNode>, acl: Arc<Acl>) {
-    let (mut changes, mut checked) = (node.changes(), Weak::new());
-    while changes.changed().await.is_ok() {
-        let previous = std::mem::replace(&mut checked, Arc::downgrade(&*acl.policy()));
-        if !acl.rechecks_subscriptions() || previous.ptr_eq(&checked) {
-            continue;
+/// Ends the replays of subscriptions that the ACL denies. A page is sent under the state's lock and the connection's, where
+/// the ACL cannot be evaluated.
+pub(super) fn end_denied_replays(acl: &Acl, conn: &Arc<Conn>) {
+    for (filter, qos) in conn.retained().subscriptions() {
+        if !acl.read_access(conn).can_subscribe(&filter, qos) {
+            conn.retained().set_replay(&filter, None);
         }
-        let (node, acl) = (node.clone(), acl.clone());
-        env::blocking(move || {
-            for conn in node.clients.scan() {
-                for (filter, qos) in conn.retained().subscriptions() {
-                    if !acl.read_access(&conn).can_subscribe(&filter, qos) {
-                        conn.retained().set_replay(&filter, None);
-                    }
-                }
-            }
-        })
-        .await;
     }
 }

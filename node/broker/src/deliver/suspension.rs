@@ -123,6 +123,6 @@ impl Suspensions {
     }
 
     fn is_denied(&self, conn: &Conn, Subscription { filter, options, .. }: &Subscription) -> bool {
-        self.acl.read_access(conn).suspends(filter, options.qos, options.flags.maker())
+        self.acl.read_access(conn).suspends(filter, options.qos)
     }
 }

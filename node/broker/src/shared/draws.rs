@@ -83,10 +83,7 @@ impl SharedSubscriptions {
             qos => member.conn.deliveries().room(qos),
         };
         let sum = |members: &[Subscriber]| members.iter().map(room).fold(0, u32::saturating_add);
-        let clean = match self.dispatcher.acl.rechecks_subscriptions() {
-            true => sum(&self.pulling_members(filter)),
-            false => self.index.read().members(filter).map_or(0, |members| sum(members.subscribers)),
-        };
+        let clean = sum(&self.pulling_members(filter));
         clean.saturating_add((at_qos_0 as u32).saturating_mul(DRAWN_AT_QOS_0))
     }
 
@@ -96,12 +93,11 @@ impl SharedSubscriptions {
         let mut members =
             self.index.read().members(filter).map_or_else(Vec::new, |members| members.subscribers.to_vec());
         let acl = &self.dispatcher.acl;
-        if acl.rechecks_subscriptions() {
-            members.retain(|Subscriber { conn, options, .. }| {
-                conn.deliveries().room(options.qos) == 0
-                    || !acl.read_access(conn).suspends(filter, options.qos, options.flags.maker())
-            });
-        }
+        members.retain(|Subscriber { conn, options, .. }| {
+            conn.clearance().is_granted(acl.generation())
+                || conn.deliveries().room(options.qos) == 0
+                || !acl.read_access(conn).suspends(filter, options.qos)
+        });
         members
     }
 }

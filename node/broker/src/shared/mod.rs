@@ -212,6 +212,9 @@ impl SharedSubscriptions {
             }
         }
         match why {
+            Some((conn, Metric::DroppedDenied)) => {
+                return Fanout::new(&self.dispatcher, publication).withhold_shared(&conn, filter, moves);
+            }
             Some((conn, metric)) => conn.report_dropped(publication, publication.qos, metric),
             None => self.node.drops.local(filter, DropReason::NoMember, 1, Some(publication.topic)),
         }

@@ -51,6 +51,7 @@ impl Subscriptions {
                 let subscriber =
                     Subscriber { conn: conn.clone(), options: item.options, id: subscription_id };
                 let (new, change) = index.subscribe(item.filter, subscriber, &wait);
+                conn.clearance().revoke();
                 match change {
                     RouteChange::Add(generation) => routes.push((item.filter.into(), generation)),
                     RouteChange::Members(members) => {

@@ -12,12 +12,13 @@ use auth::{SubscriptionTemplate, TemplateValues};
 use mqtt::{ReasonCode, SubOptions};
 use parking_lot::Mutex;
 use session::{Conn, SubscribeItem};
-use state::{Command, Maker, Outcome, Start, StoredOptions, Subscription, Unchanged};
+use state::{Command, Maker, Outcome, Start, StoredOptions, Subscription, Unchanged, is_source};
 
 use super::pacing::PendingChange;
 use super::quota::QUOTA_EXCEEDED;
 use super::{Subscriptions, take_batch};
 use crate::access::Acl;
+use crate::access::delivery::FormerGroups;
 use crate::access::log_in::LogInPolicy;
 use crate::admission::Reserved;
 use crate::log::ChangeFailed;
@@ -98,10 +99,8 @@ impl Presubscriptions {
         self.subscriptions.queues.suspensions.resume(conn);
         let subscriptions = self.node.state().sessions().server_subscriptions(conn.client());
         for Subscription { filter, options, id } in subscriptions {
-            // If subscriptions are rechecked, so is each value.
-            if self.acl.rechecks_subscriptions() || self.acl.read_access(conn).permits_filter(&filter) {
-                self.subscriptions.sys.join(conn, &filter, options.into(), id, false);
-            }
+            // The ACL is applied to each value.
+            self.subscriptions.sys.join(conn, &filter, options.into(), id, false);
         }
     }
 
@@ -155,7 +154,9 @@ impl Presubscriptions {
         }
         let (add, obsolete) =
             self.node.state().sessions().subscriptions_due(conn.client(), wanted, Maker::is_renewed);
-        let remove = self.filters_to_remove(conn, obsolete, &denied);
+        // A reader or a worker that is denied now keeps its place.
+        let obsolete = obsolete.into_iter().filter(|filter| !denied.contains(filter)).collect();
+        let remove = self.filters_to_remove(conn, obsolete, FormerGroups::Existing);
         self.subscriptions.change(conn, add, remove, done);
     }
 
@@ -178,12 +179,12 @@ impl Presubscriptions {
     }
 
     /// Gives a clean session of this node the subscriptions of its user's groups, and takes away what it had from them.
-    /// The log has done that for a persistent one. Both lose what their ACL no longer allows.
+    /// The log has done that for a persistent one. Both lose what only a membership allowed.
     pub(crate) fn follow_groups(self: &Arc<Self>, conn: Arc<Conn>) {
         let this = self.clone();
         self.node.spawn(move || {
             if conn.is_persistent() {
-                let remove = this.filters_to_remove(&conn, Vec::new(), &BTreeSet::new());
+                let remove = this.filters_to_remove(&conn, Vec::new(), FormerGroups::Any);
                 return this.subscriptions.change(&conn, Vec::new(), remove, Box::new(|| {}));
             }
             let add = this.leave_groups(&conn);
@@ -206,29 +207,34 @@ impl Presubscriptions {
 
     /// Removes what a clean session may no longer have, which must not wait for a turn. Returns what it lacks of its groups.
     fn leave_groups(&self, conn: &Arc<Conn>) -> Vec<Subscription> {
-        let (mut add, _) = self.permitted_of(conn, self.group_subscriptions(conn));
+        let (mut add, denied) = self.permitted_of(conn, self.group_subscriptions(conn));
         let present: Vec<Subscription> = self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
         // A member of many groups has thousands of both.
         let wanted = filters_of(&add);
         let subscribed = filters_of(&present);
         let of_groups = present.iter().filter(|known| known.options.flags.maker() == Maker::Group);
-        let left = of_groups.filter(|known| !wanted.contains(&*known.filter));
+        let left =
+            of_groups.filter(|known| !wanted.contains(&*known.filter) && !denied.contains(&known.filter));
         let remove =
-            self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect(), &BTreeSet::new());
+            self.filters_to_remove(conn, left.map(|known| known.filter.clone()).collect(), FormerGroups::Any);
         add.retain(|wanted| !subscribed.contains(&*wanted.filter));
         self.subscriptions.change(conn, Vec::new(), remove, Box::new(|| {}));
         add
     }
 
-    /// See [`ReadAccess::filters_to_remove`](crate::access::read::ReadAccess::filters_to_remove).
+    /// The `obsolete` filters, and those that only a membership allowed.
     fn filters_to_remove(
         &self,
         conn: &Arc<Conn>,
         obsolete: Vec<Box<str>>,
-        denied: &BTreeSet<Box<str>>,
+        former: FormerGroups,
     ) -> Vec<Box<str>> {
-        let clean = || self.subscriptions.clean_subscriptions(conn.clone(), "").collect();
-        self.acl.read_access(conn).filters_to_remove(obsolete, denied, clean)
+        let mut remove = self.acl.read_access(conn).ended_filters(former, || match conn.is_persistent() {
+            true => self.node.state().sessions().subscriptions(conn.client()),
+            false => self.subscriptions.clean_subscriptions(conn.clone(), "").collect(),
+        });
+        remove.extend(obsolete);
+        remove.into_iter().collect()
     }
 
     fn group_subscriptions(&self, conn: &Conn) -> Vec<Subscription> {
@@ -290,7 +296,10 @@ impl Presubscriptions {
         wanted
     }
 
-    /// The subscriptions that the rules and the limits of the client allow, and the filters that the rules deny.
+    /// The subscriptions to make, and the filters of the streams and work queues that the rules deny.
+    ///
+    /// Other denied subscriptions are made, and their messages withheld: the client is not told of a refusal, so it could not
+    /// make up for a mistyped rule.
     fn permitted_of(
         &self,
         conn: &Conn,
@@ -302,10 +311,19 @@ impl Presubscriptions {
         let (codes, reason) = self.subscriptions.authorize(conn, &items(&wanted));
         let mut denied = BTreeSet::new();
         let judged = wanted.into_iter().zip(codes);
-        let admitted = judged.filter(|(subscription, code)| {
+        let admitted = judged.filter_map(|(mut subscription, code)| {
             match code {
                 // It is counted and logged like a SUBSCRIBE.
-                ReasonCode::NotAuthorized => _ = denied.insert(subscription.filter.clone()),
+                ReasonCode::NotAuthorized if is_source(&subscription.filter) => {
+                    denied.insert(subscription.filter.clone());
+                }
+                ReasonCode::NotAuthorized => {
+                    // Those of a clean session would be sent without being judged.
+                    if !conn.is_persistent() {
+                        subscription.options.flags.skip_retained();
+                    }
+                    return Some(subscription);
+                }
                 ReasonCode::QuotaExceeded => {
                     self.note_skipped(conn, &subscription.filter, "too many subscriptions");
                 }
@@ -315,9 +333,9 @@ impl Presubscriptions {
                 }
                 _ => {}
             }
-            !code.is_error()
+            (!code.is_error()).then_some(subscription)
         });
-        let admitted = admitted.map(|(subscription, _)| subscription).collect();
+        let admitted = admitted.collect();
         (admitted, denied)
     }
 

@@ -188,10 +188,10 @@ impl SysSubscribers {
 
     /// Sends all values to new subscribers, and changed ones to the others. `now_ms` is the cluster's clock.
     pub fn publish(&self, values: SysValues, now_ms: u64) {
-        let denials = self.acl.rechecks_subscriptions().then(|| self.denials(&values));
+        let denials = self.denials(&values);
         let mut last = None;
         loop {
-            last = self.publish_batch(&values, denials.as_ref(), last, now_ms);
+            last = self.publish_batch(&values, &denials, last, now_ms);
             if last.is_none() {
                 break;
             }
@@ -221,7 +221,7 @@ impl SysSubscribers {
     fn publish_batch(
         &self,
         values: &SysValues,
-        denials: Option<&Denials<'_>>,
+        denials: &Denials<'_>,
         after: Option<Key>,
         now_ms: u64,
     ) -> Option<Key> {
@@ -234,9 +234,8 @@ impl SysSubscribers {
         for (key, subscription) in by_key.range_mut((from, Bound::Unbounded)).take(BATCH) {
             last = Some(key);
             let Some(conn) = subscription.conn.upgrade() else { continue };
-            let denied = denials.map_or(Some(&[][..]), |denials| denials.get(key).map(Vec::as_slice));
             // It has only just joined, which brings about another round.
-            let Some(denied) = denied else { continue };
+            let Some(denied) = denials.get(key) else { continue };
             for (topic, value) in values {
                 if (subscription.is_new || last_values.get(topic) != Some(value)) && matches(&key.1, topic) {
                     let properties = self.cluster_properties.get().filter(|_| topic == CLUSTER_TOPIC);

@@ -113,6 +113,10 @@ impl Subscriptions {
         filters: Vec<Box<str>>,
     ) -> (Vec<bool>, Vec<Command>) {
         let (mut all, mut gone) = (Vec::with_capacity(filters.len()), Vec::new());
+        conn.clearance().unsubscribed(self.acl.generation());
+        if conn.deliveries().withheld().is_some() {
+            self.queues.withholding.review_soon(std::slice::from_ref(conn));
+        }
         for filter in filters {
             let (existed, change) = index.unsubscribe(&filter, conn.id());
             let existed = existed || self.has_reader(conn, &filter);

@@ -189,7 +189,7 @@ async fn a_group_does_not_bypass_the_rules_of_a_connected_client() {
     members(&mut bench, &["limited"], &[]).await;
     flush(&mut bench).await;
     assert_eq!(received(&mut client), ["PUBLISH open retained"]);
-    assert_eq!(filters(&bench, "limited"), ["open"]);
+    assert_eq!(bench.broker(A).state().sessions().client("limited").expect("a session").withheld, 1);
 }
 
 /// The API asks the client's node first, but the client may connect between that and the command.
@@ -204,15 +204,14 @@ async fn a_denied_subscription_delivers_nothing_while_it_exists() {
         publisher.publish("secret/x", "x", qos);
         flush(&mut bench).await;
         assert_eq!(client.take(), [""; 0], "{filter} {qos:?}");
-        let conn = bench.broker(B).clients().get("limited").expect("connected");
+        let dropped = client.conn.context().counters.get(Metric::DroppedDenied);
         let waits = bench.broker(A).state().shared().has_backlog(filter);
-        assert_eq!(conn.context().counters.get(Metric::DroppedDenied), u64::from(!waits), "{filter} {qos:?}");
-        assert_eq!(bench.broker(A).state().sessions().client("limited").expect("a session").queued, 0);
+        assert_eq!(dropped + u64::from(waits) + bench.broker(B).withheld().messages, 1, "{filter} {qos:?}");
     }
 }
 
 #[tokio::test]
-async fn messages_queued_by_a_denied_subscription_are_dropped_at_connect() {
+async fn messages_of_a_denied_subscription_are_withheld_while_it_exists() {
     let (mut bench, mut publisher) = start_open().await;
     for client in ["limited-away", "limited-removed"] {
         connect(&mut bench, B, client, KEPT).await.lose();
@@ -234,8 +233,9 @@ async fn messages_queued_by_a_denied_subscription_are_dropped_at_connect() {
         let mut client = connect(&mut bench, B, name, KEPT).await;
         flush(&mut bench).await;
         assert_eq!(received(&mut client), ["PUBLISH open 2", "PUBLISH open 4"], "{name}");
-        assert_eq!(filters(&bench, name), ["open"], "{name}");
-        assert_eq!(bench.broker(A).state().sessions().client(name).expect("a session").queued, 2, "{name}");
+        let withheld = if name == "limited-removed" { 0 } else { 2 };
+        let session = bench.broker(A).state().sessions().client(name).expect("a session");
+        assert_eq!((session.withheld, session.queued as u64), (withheld, 2 + withheld), "{name}");
     }
 }
 
@@ -255,7 +255,7 @@ async fn a_denied_member_of_a_shared_subscription_costs_the_others_nothing() {
 }
 
 #[tokio::test]
-async fn a_subscription_of_the_client_outlives_a_change_of_the_rules() {
+async fn a_subscription_of_the_client_follows_the_rules_after_a_reconnect() {
     let (mut bench, mut publisher) = start_open().await;
     let mut client = connect(&mut bench, B, "c", KEPT).await;
     client.subscribe("a/+", Q1);
@@ -264,11 +264,18 @@ async fn a_subscription_of_the_client_outlives_a_change_of_the_rules() {
     let denying = rules(&["deny subscribe #", "allow publish #"]);
     change(&mut bench, Change::SetRules { rules: denying, expected: None }).await;
     publish(&mut bench, &mut publisher, "a/b").await;
-    assert_eq!(received(&mut connect(&mut bench, B, "c", KEPT).await), ["PUBLISH a/b x"]);
+    let mut client = connect(&mut bench, B, "c", KEPT).await;
+    flush(&mut bench).await;
+    assert_eq!(client.take(), [""; 0]);
+    client.lose();
+    change(&mut bench, Change::SetRules { rules: rules(&["allow any #"]), expected: None }).await;
+    let mut client = connect(&mut bench, B, "c", KEPT).await;
+    flush(&mut bench).await;
+    assert_eq!(received(&mut client), ["PUBLISH a/b x"]);
 }
 
 #[tokio::test]
-async fn a_former_member_gets_its_backlog_but_a_non_member_does_not() {
+async fn a_backlog_ends_with_the_membership_that_allowed_it() {
     let mut bench = start().await;
     let subscriptions = ["im/${group}".parse().expect("a subscription")].into();
     change(&mut bench, Change::SetGroup { name: "42".into(), subscriptions }).await;
@@ -278,14 +285,13 @@ async fn a_former_member_gets_its_backlog_but_a_non_member_does_not() {
     let mut publisher = connect(&mut bench, A, "publisher", 0).await;
     publish(&mut bench, &mut publisher, "im/42").await;
     members(&mut bench, &[], &["former"]).await;
-    assert_eq!(received(&mut connect(&mut bench, B, "former", KEPT).await), ["PUBLISH im/42 x"]);
-    let mut never = connect(&mut bench, B, "never", KEPT).await;
-    flush(&mut bench).await;
-    assert_eq!(never.take(), [""; 0]);
-    assert_eq!(bench.outcome(A, Command::PurgeSession { client: "never".into() }).await, Outcome::Counted(1));
-    never.lose();
-    connect(&mut bench, B, "never", KEPT).await;
-    assert_eq!(filters(&bench, "never"), [""; 0], "removed once its backlog is gone");
+    for name in ["former", "never"] {
+        let mut client = connect(&mut bench, B, name, KEPT).await;
+        flush(&mut bench).await;
+        assert_eq!(client.take(), [""; 0], "{name}");
+        let session = bench.broker(A).state().sessions().client(name).expect("a session");
+        assert_eq!((session.queued, filters(&bench, name).len()), (0, 0), "{name}");
+    }
 }
 
 #[tokio::test]

@@ -122,12 +122,21 @@ async fn an_operator_subscribes_clients_of_other_nodes() {
 
 /// The client does not wait for its CONNACK either.
 #[tokio::test]
-async fn a_subscription_that_no_rule_allows_is_left_out() {
+async fn a_denied_subscription_is_made_and_delivers_nothing() {
     let mut bench = bench(&["secret/%c", "open"]).await;
     let rules = auth::Rules(Arc::new(["deny subscribe secret/#".parse().expect("a rule")]));
     bench.propose(A, Command::Settings(Change::SetRules { rules, expected: None }));
     bench.settle().await;
-    bench.client(B, "c", KEPT).await;
-    let all = bench.broker(A).state().sessions().subscriptions("c");
-    assert_eq!(all.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["open"]);
+    let mut publisher = bench.client(A, "publisher", 0).await;
+    for (name, expiry_s) in [("kept", KEPT), ("clean", 0)] {
+        let topic = format!("secret/{name}");
+        publisher.retain(&topic, "old", Q1);
+        bench.settle().await;
+        let mut client = bench.client(B, name, expiry_s).await;
+        publisher.retain(&topic, "new", Q1);
+        bench.settle().await;
+        assert_eq!(client.take(), [""; 0], "{name}");
+    }
+    let all = bench.broker(A).state().sessions().subscriptions("kept");
+    assert_eq!(all.iter().map(|s| &*s.filter).collect::<Vec<_>>(), ["open", "secret/kept"]);
 }

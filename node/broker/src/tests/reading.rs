@@ -153,7 +153,6 @@ struct Probe {
 struct Rig {
     bench: Bench,
     tenant: Option<Tenant>,
-    rechecks: bool,
     probes: Vec<Probe>,
     publisher: Client,
     _stop: watch::Sender<bool>,
@@ -170,7 +169,7 @@ fn connect_as(name: &str, expiry_s: u32) -> Connect<'_> {
 }
 
 impl Rig {
-    async fn start(tenant: Option<&str>, rechecks: bool) -> Self {
+    async fn start(tenant: Option<&str>) -> Self {
         let tenant: Option<Tenant> = tenant.map(|name| name.parse().expect("a tenant"));
         let (mut bench, (stop, stopped)) = (Bench::without_network(1).await, watch::channel(false));
         let chain = Chain::new(vec![Box::new(Believing(tenant.clone()))]);
@@ -182,7 +181,7 @@ impl Rig {
         bench.settle().await;
         bench.broker(A).spawn_tasks(|| None, &stopped);
         let publisher = bench.connected(A, &connect_as("publisher", 0)).await;
-        let rig = Self { bench, tenant, rechecks, probes: Vec::new(), publisher, _stop: stop };
+        let rig = Self { bench, tenant, probes: Vec::new(), publisher, _stop: stop };
         rig.set_default(NoMatch::Deny);
         rig
     }
@@ -261,8 +260,7 @@ impl Rig {
     }
 
     fn set_default(&self, no_match: NoMatch) {
-        let permissions =
-            Permissions { no_match, recheck_subscriptions: self.rechecks, ..Permissions::default() };
+        let permissions = Permissions { no_match, ..Permissions::default() };
         self.bench.broker(A).acl.set_permissions(permissions);
     }
 
@@ -406,7 +404,7 @@ const SESSIONS: [Session; 3] = [Session::Clean, Session::Persistent, Session::Of
 async fn a_new_subscription_delivers_what_acl_check_promises() {
     let mut wrong = Vec::new();
     for (tenant, (rules, reads)) in TENANTS.into_iter().flat_map(|tenant| ROWS.map(|row| (tenant, row))) {
-        let mut rig = Rig::start(tenant, false).await.with_probes(&SESSIONS[..2]).await;
+        let mut rig = Rig::start(tenant).await.with_probes(&SESSIONS[..2]).await;
         rig.set_rules(rules).await;
         let has_retained = |way| matches!(way, Way::Plain | Way::Auto | Way::Group | Way::Api);
         for Probe { name, .. } in rig.probes.iter().filter(|probe| has_retained(probe.way)) {
@@ -419,9 +417,9 @@ async fn a_new_subscription_delivers_what_acl_check_promises() {
             let subscribe = Ask::Subscribe { filter: &rig.mounted(filter), qos: Q1 };
             assert_eq!(rig.check(name, subscribe), is_granted(*way), "{name}, {rules:?}, {tenant:?}");
         }
-        wrong.extend(rig.mismatches(&format!("{rules:?}"), |way, session| {
-            // The state subscribes without asking. Only the API, which this bypasses, would refuse.
-            let exists = is_granted(way) || (way == Way::Api && session == Session::Persistent);
+        wrong.extend(rig.mismatches(&format!("{rules:?}"), |way, _| {
+            // The server subscribes without asking. Only the API, which this bypasses, would refuse.
+            let exists = is_granted(way) || way.is_made_by_server();
             let mut payloads = if exists { reads(way) } else { Nothing }.payloads().to_vec();
             payloads.extend((has_retained(way) && reads(way) == All).then_some("stored"));
             Some(payloads)
@@ -437,17 +435,16 @@ enum AclChange {
     DenyByDefault,
 }
 
-async fn follows_a_change(rechecks: bool) {
+#[tokio::test(start_paused = true)]
+async fn existing_subscriptions_follow_every_change_and_its_revert() {
     let mut wrong = Vec::new();
     let others: [(AclChange, Expected); 2] =
         [(AclChange::LeaveGroup, |_| Nothing), (AclChange::DenyByDefault, |_| Nothing)];
     // The first rows allow everything in a way that no change of the ACL could tell apart.
     let rows = ROWS[3..].iter().map(|(rules, reads)| (AclChange::Rules(rules), *reads));
-    // Rechecking covers every check, so a tenant needs no run without it.
-    let tenants = &TENANTS[..if rechecks { 2 } else { 1 }];
-    let cases = rows.chain(others).flat_map(|row| tenants.iter().map(move |tenant| (*tenant, row)));
+    let cases = rows.chain(others).flat_map(|row| TENANTS.map(|tenant| (tenant, row)));
     for (tenant, (change, reads)) in cases {
-        let mut rig = Rig::start(tenant, rechecks).await.with_probes(&SESSIONS).await;
+        let mut rig = Rig::start(tenant).await.with_probes(&SESSIONS).await;
         let leaves_group = matches!(change, AclChange::LeaveGroup);
         match change {
             AclChange::Rules(_) => rig.set_rules(ALLOW_ALL).await,
@@ -467,21 +464,16 @@ async fn follows_a_change(rechecks: bool) {
         rig.quiesce().await;
         rig.publish(All.payloads()).await;
         rig.connect().await;
-        wrong.extend(rig.mismatches(&format!("{change:?}"), |way, session| {
-            let is_checked = rechecks
-                || way.is_source()
-                || (way.is_made_by_server() && session != Session::Clean)
-                || (leaves_group && session != Session::Offline);
+        wrong.extend(rig.mismatches(&format!("{change:?}"), |way, _| {
             let reads = match reads(way) {
                 OnlyOpen if way.is_worker() => Nothing,
-                reads if is_checked => reads,
-                _ => All,
+                reads => reads,
             };
             Some(reads.payloads().to_vec())
         }));
         let auto =
             rig.bench.broker(A).state().sessions().client(&rig.global("Auto-Offline")).expect("a session");
-        let counted = if rechecks { rig.withheld() } else { auto.withheld };
+        let counted = if leaves_group { rig.withheld() } else { auto.withheld };
         assert!(reads(Way::Auto) == All || counted > 0, "{change:?}: nothing was counted");
 
         rig.set_membership(true);
@@ -493,64 +485,37 @@ async fn follows_a_change(rechecks: bool) {
             }
         }
         rig.publish(&["again"]).await;
-        wrong.extend(rig.mismatches(&format!("{change:?}, reverted"), |way, session| {
-            let is_removed =
-                leaves_group || (rechecks && way.is_made_by_server() && session == Session::Offline);
-            let is_shared = way.is_in_share_w() || way == Way::Alias;
-            let is_suspended =
-                is_shared && session != Session::Clean && (rechecks || way.is_made_by_server());
-            let has_waited = match reads(way) {
-                All => false,
-                OnlyOpen => way.is_worker(),
-                Nothing => way.is_source() || is_suspended,
+        wrong.extend(rig.mismatches(&format!("{change:?}, reverted"), |way, _| {
+            let missed = match reads(way) {
+                OnlyOpen if way.is_reader() => Nothing.payloads(),
+                OnlyOpen if way.is_worker() => All.payloads(),
+                reads => &All.payloads()[reads.payloads().len()..],
             };
-            let is_withheld = !rechecks && way.is_made_by_server() && !is_shared && session != Session::Clean;
-            let missed = match (has_waited, is_withheld) {
-                (true, _) => All.payloads(),
-                (false, true) => &All.payloads()[reads(way).payloads().len()..],
-                (false, false) => Nothing.payloads(),
-            };
-            (way.is_source() || !is_removed).then(|| [&["again"][..], missed].concat())
+            (way.is_source() || !leaves_group).then(|| [&["again"][..], missed].concat())
         }));
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn existing_subscriptions_follow_a_change_as_documented() {
-    follows_a_change(false).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn rechecked_subscriptions_follow_every_change() {
-    follows_a_change(true).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_exact_rule_withholds_its_topic_wherever_messages_are_checked() {
-    for (tenant, rechecks) in [(None, false), (None, true), (Some("acme"), false)] {
-        let mut rig = Rig::start(tenant, rechecks).await.with_probes(&SESSIONS[..2]).await;
+async fn an_exact_rule_withholds_its_topic_from_every_reader() {
+    for tenant in TENANTS {
+        let mut rig = Rig::start(tenant).await.with_probes(&SESSIONS[..2]).await;
         rig.set_rules(&["deny exact subscribe # {c}/secret", "allow subscribe #"]).await;
         rig.connect().await;
         rig.publish(&["open"]).await;
         rig.publish(&["secret"]).await;
-        rig.assert_received(&format!("rechecks: {rechecks}"), |way, session| {
-            let is_checked =
-                rechecks || way.is_source() || (way.is_made_by_server() && session != Session::Clean);
-            let reads = if is_checked { OnlyOpen } else { All };
-            Some(reads.payloads().to_vec())
-        });
+        rig.assert_received("", |_, _| Some(OnlyOpen.payloads().to_vec()));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_sent_but_not_acknowledged_is_not_sent_again_once_denied() {
-    let mut rig = Rig::start(None, true).await.with_probes(&[Session::Persistent]).await;
+    let mut rig = Rig::start(None).await.with_probes(&[Session::Persistent]).await;
     rig.set_rules(ALLOW_ALL).await;
     rig.connect().await;
     rig.publish(&["secret"]).await;
     rig.assert_received("allowed", |_, _| Some(vec!["secret"]));
-    // A rule for other groups must not let the queue pass as the backlog of a former member.
     rig.set_membership(false);
     rig.set_rules(MEMBERS_ONLY).await;
     assert!(rig.probes.iter().all(|probe| probe.client.is_none() == probe.way.is_worker()));
@@ -563,7 +528,7 @@ async fn what_was_sent_but_not_acknowledged_is_not_sent_again_once_denied() {
 
 #[tokio::test(start_paused = true)]
 async fn denied_members_leave_a_backlog_to_the_allowed_one() {
-    let mut rig = Rig::start(None, true).await;
+    let mut rig = Rig::start(None).await;
     for index in 0..12 {
         let session = if index == 0 { Session::Offline } else { SESSIONS[index % 2] };
         rig.add_probe(Way::Shared, session, &format!("m{index}"), "$share/w/+/work");
@@ -582,7 +547,7 @@ async fn denied_members_leave_a_backlog_to_the_allowed_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_denied_replay_of_retained_messages_ends() {
-    let mut rig = Rig::start(None, true).await;
+    let mut rig = Rig::start(None).await;
     rig.set_rules(ALLOW_ALL).await;
     for topic in ["a/1", "a/2"] {
         rig.publisher.retain(topic, "x", Q1);
@@ -596,8 +561,51 @@ async fn a_denied_replay_of_retained_messages_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revert_releases_what_no_session_queues_in_order() {
+    for (expiry_s, qos) in [(0, Q0), (0, Q1), (0, Q2), (KEPT, Q0)] {
+        let mut rig = Rig::start(None).await;
+        rig.set_rules(ALLOW_ALL).await;
+        let mut door = rig.bench.connected(A, &connect_as("door", expiry_s)).await;
+        door.subscribe("#", qos);
+        rig.quiesce().await;
+        let mut visit = async |rules: &[&str], topics: [&str; 2]| {
+            rig.set_rules(rules).await;
+            topics.into_iter().for_each(|topic| _ = rig.publisher.publish(topic, "x", qos));
+            rig.quiesce().await;
+            let packets = door.take();
+            let sent = packets.iter().filter_map(|packet| packet.strip_prefix("PUBLISH ")?.split(' ').next());
+            (sent.collect::<Vec<_>>().join(" "), rig.bench.broker(A).withheld().messages)
+        };
+        assert_eq!(visit(ALLOW_ALL, ["news", "a/1"]).await, ("news a/1".into(), 0), "{qos:?}");
+        assert_eq!(visit(&["allow subscribe news"], ["a/2", "news"]).await, ("news".into(), 1), "{qos:?}");
+        assert_eq!(visit(&["allow subscribe b"], ["a/3", "a/4"]).await, (String::new(), 3), "{qos:?}");
+        assert_eq!(visit(ALLOW_ALL, ["a/5", "news"]).await, ("a/2 a/3 a/4 a/5 news".into(), 0), "{qos:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_waits_for_a_slow_client_follows_the_rules() {
+    let mut rig = Rig::start(None).await;
+    rig.set_rules(ALLOW_ALL).await;
+    let mut slow = rig.bench.connected(A, &Connect { receive_maximum: 1, ..connect_as("slow", 0) }).await;
+    slow.subscribe("a", Q1);
+    rig.quiesce().await;
+    slow.take();
+    for payload in ["sent", "waiting"] {
+        rig.publisher.publish("a", payload, Q1);
+    }
+    rig.quiesce().await;
+    rig.set_rules(&[]).await;
+    slow.send(&[0x40, 2, 0, 1]);
+    rig.quiesce().await;
+    assert_eq!(slow.take(), ["PUBLISH a sent q1 id 1"]);
+    rig.set_rules(ALLOW_ALL).await;
+    assert_eq!(slow.take(), ["PUBLISH a waiting q1 id 2"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn denied_sys_values_are_withheld() {
-    let mut rig = Rig::start(None, true).await;
+    let mut rig = Rig::start(None).await;
     let subscriptions = rig.bench.broker(A).subscriptions.clone();
     subscriptions.sys.open();
     rig.set_rules(&["allow subscribe $SYS/#"]).await;
@@ -627,7 +635,7 @@ async fn a_refused_client_cannot_tell_whether_a_stream_or_queue_exists() {
         "$worker/{}/#",
     ];
     for (tenant, rules) in TENANTS.into_iter().flat_map(|tenant| acls.map(|rules| (tenant, rules))) {
-        let mut rig = Rig::start(tenant, false).await;
+        let mut rig = Rig::start(tenant).await;
         [Way::Stream, Way::Queue].into_iter().for_each(|way| rig.declare(way, "real", "merger/#"));
         rig.set_rules(rules).await;
         let mut client = rig.bench.connected(A, &connect_as("stranger", 0)).await;
@@ -654,7 +662,7 @@ async fn a_refused_client_cannot_tell_whether_a_stream_or_queue_exists() {
 #[tokio::test(start_paused = true)]
 async fn acl_check_allows_a_worker_its_answers() {
     for tenant in TENANTS {
-        let mut rig = Rig::start(tenant, false).await;
+        let mut rig = Rig::start(tenant).await;
         rig.declare(Way::Queue, "jobs", "jobs/#");
         rig.set_rules(&["allow subscribe %c/#"]).await;
         for (client, topic, allowed) in [

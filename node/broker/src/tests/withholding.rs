@@ -222,7 +222,7 @@ async fn a_typo_beside_a_group_rule_keeps_the_subscription() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_denied_qos_2_redelivery_waits_for_a_later_connection() {
+async fn a_denied_qos_2_redelivery_keeps_its_packet_id() {
     let mut fleet = Fleet::start(None, FEATURE_LEVEL).await;
     fleet.disconnect().await;
     let subscriptions = ["commands qos=2".parse().expect("a subscription")].into();

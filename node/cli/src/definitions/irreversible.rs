@@ -23,29 +23,21 @@ pub const UNSUBSCRIBE: &str =
     "members miss what is published while they lack a subscription, and lose their positions in streams";
 
 pub fn acl(old: &[String], new: &[String]) -> Vec<String> {
-    let mut restrictions = Vec::new();
-    let mut grants = Vec::new();
-    for edit in edits(old, new) {
-        match edit {
-            Edit::Remove(_, rule) if rule.starts_with("allow") => restrictions.push(rule),
-            Edit::Add(_, rule) if rule.starts_with("deny") => restrictions.push(rule),
-            Edit::Remove(_, rule) | Edit::Add(_, rule) => grants.push(rule),
-        }
-    }
+    let restrictions: Vec<&str> = edits(old, new)
+        .into_iter()
+        .filter_map(|edit| match edit {
+            Edit::Remove(_, rule) => Some(rule).filter(|rule| rule.starts_with("allow")),
+            Edit::Add(_, rule) => Some(rule).filter(|rule| rule.starts_with("deny")),
+        })
+        .collect();
     let covers_reading = |rule: &&str| rule.split([' ', ',']).any(|word| matches!(word, "any" | "subscribe"));
     let mut effects = Vec::new();
     if !restrictions.is_empty() {
-        effects.push("denied publishes, and messages for denied subscribers that are not queued, are lost");
+        effects.push("denied publishes are lost");
     }
     if restrictions.iter().any(covers_reading) {
         effects.push(
-            "denied queued messages are withheld, but lost beyond the queue limits or with auth.recheck_subscriptions",
-        );
-        effects.push("a client that connects meanwhile may lack its subscription until it reconnects or subscribes again");
-    }
-    if restrictions.iter().chain(&grants).any(covers_reading) {
-        effects.push(
-            "clients keep the subscriptions that they were granted, unless auth.recheck_subscriptions is on",
+            "new subscriptions are refused; messages of existing ones are withheld, and lost after 24 hours",
         );
     }
     effects.into_iter().map(str::to_owned).collect()

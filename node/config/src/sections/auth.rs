@@ -53,10 +53,6 @@ section! {
         /// deny. auto: deny if this node authenticates clients or the cluster has users, otherwise allow.
         #[applies(Reload)]
         no_match: NoMatch = NoMatch::Auto;
-        /// Apply ACL changes to existing subscriptions, as mosquitto does: check every message when it is delivered,
-        /// and withhold denied ones. false: a client keeps the subscriptions that it was granted.
-        #[applies(Reload)]
-        recheck_subscriptions: bool = false;
         /// How to handle a denied publish when the protocol cannot report it (QoS 0 or MQTT 3.x). ignore:
         /// drop it, but acknowledge QoS 1 and 2. disconnect: close the connection.
         #[applies(Reload)]

@@ -253,8 +253,6 @@ pub(super) fn import(realms: &[Security], plan: &mut Plan) {
     }
     if realms.iter().any(Security::has_acl) {
         plan.drop_denied_wills(at);
-        // mosquitto authorizes each delivery, so a withdrawn permission takes effect at once.
-        plan.set("auth.recheck_subscriptions", true);
     }
     plan.rules = Some(acl.finish(at, &plan.users, &mut plan.notes));
 }

@@ -14,6 +14,7 @@ mod tracker;
 mod wait_queue;
 mod window;
 mod withheld;
+mod withheld_live;
 
 use std::sync::Arc;
 
@@ -30,7 +31,8 @@ pub(super) use self::sending::{ClientAck, Sending};
 pub use self::sending::{Outstanding, Unsettled};
 pub(super) use self::shared::{SharedIndex, SharedMessage};
 pub use self::tracker::{DeliveryInterest, DeliveryStage, SentMessage};
-pub use self::window::{Unacknowledged, packet_id_of};
+pub use self::window::Unacknowledged;
+pub use self::withheld_live::{Unsent, Verdict, WithheldLive};
 use super::{Conn, Event, Metric};
 
 /// One message for one client.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use mqtt::{QoS, ReasonCode};
-use state::{QueueSeq, QueuedDelivery};
+use state::{AclDigest, QueueSeq, QueuedDelivery, packet_id_of};
 
 use super::payload::Payload;
 use super::sender::{Outgoing, Sender};
-use super::window::{Awaits, packet_id_of};
+use super::window::Awaits;
 use super::{Copies, Delivery, is_expired};
 use crate::outbound::{HEADER_BYTES, Outbound, Request, packet_bytes};
 use crate::{Conn, Fence, Metric};
@@ -24,7 +24,16 @@ impl QueuedDeliveries<'_> {
     /// skipped, so two threads may call this at once. If not all were taken,
     /// [`Service::wants_more`](crate::Service::wants_more) follows. `items` must begin at or below `next_seq`
     /// and include every unfinished position.
-    pub fn deliver(self, _: &Fence, items: &[QueuedDelivery], now_ms: u64) -> usize {
+    ///
+    /// `withheld_under` is what [`Self::withheld_under`] said before the items were judged. If another thread has withheld
+    /// a delivery since, they might overtake it, and that thread continues instead.
+    pub fn deliver(
+        self,
+        _: &Fence,
+        items: &[QueuedDelivery],
+        withheld_under: Option<AclDigest>,
+        now_ms: u64,
+    ) -> usize {
         let conn = self.conn;
         if !conn.is_accepted() {
             return 0;
@@ -32,7 +41,7 @@ impl QueuedDeliveries<'_> {
         let (mut sent, mut skipped) = ([0; 3], false);
         let taken = conn.with_out(|out| {
             for (index, item) in items.iter().enumerate() {
-                if out.is_closing() || out.sending().is_readmitting() {
+                if out.is_closing() || !out.sending().may_deliver(withheld_under) {
                     return index;
                 }
                 let maximum = out.receive_maximum;
@@ -89,6 +98,13 @@ impl QueuedDeliveries<'_> {
             conn.wake();
         }
         taken
+    }
+
+    /// How many deliveries the client's window has room for.
+    pub fn room(self) -> usize {
+        let out = self.conn.out.lock();
+        out.try_sending()
+            .map_or(out.receive_maximum.into(), |sending| sending.window.room(out.receive_maximum) as usize)
     }
 
     /// How many bytes of stored messages to read for the client; the first message may be larger. `None`: a read is under

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use accounting::Priority;
 use mqtt::{Message, Publication, PublishOut, QoS, ReasonCode, encode};
 use site_link::{Annotation, Frame as _, Notice};
-use state::QueuedDelivery;
+use state::{QueuedDelivery, packet_id_of};
 
 use super::aliases::Aliases;
 use super::copies::Names;
 use super::payload::Payload;
 use super::sending::Sending;
-use super::window::{Awaits, Unacknowledged, packet_id_of};
+use super::window::{Awaits, Unacknowledged};
 use super::{Copies, Delivered, Delivery, DeliveryStage, SentMessage, SharedMessage, is_expired};
 use crate::charge::ALLOWANCE_BYTES;
 use crate::outbound::{Outbound, Request, packet_bytes};

@@ -23,6 +23,8 @@ pub struct Outstanding {
     /// How many deliveries may be in flight.
     pub window: u16,
     pub queued: usize,
+    /// Deliveries that the connection keeps because the ACL denies them.
+    pub withheld: usize,
     /// For how long something has waited because the client does not read or acknowledge.
     pub behind_for_ms: u64,
 }
@@ -35,6 +37,7 @@ impl Outstanding {
             in_flight: out.try_sending().map_or(0, |sending| sending.window.open()),
             window: out.receive_maximum,
             queued: out.try_sending().map_or(0, |sending| sending.queue.len()),
+            withheld: out.try_sending().and_then(Sending::withheld_live).map_or(0, |live| live.queue.len()),
             behind_for_ms: since_ms
                 .map_or(0, |since_ms| service.monotonic_ms().saturating_sub(since_ms.get())),
         }
@@ -44,7 +47,7 @@ impl Outstanding {
 /// A delivery at QoS 1 or 2 that a client has not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Unsettled {
-    /// The position for [`packet_id_of`](crate::packet_id_of). A queued delivery gets it if nothing is sent before.
+    /// The position for [`packet_id_of`](state::packet_id_of). A queued delivery gets it if nothing is sent before.
     pub position: QueueSeq,
     pub sent: bool,
     pub qos: QoS,
@@ -107,6 +110,7 @@ impl Sending {
         !self.stored
             && self.window.is_empty()
             && self.queue.is_empty()
+            && self.withheld_live().is_none()
             && self.aliases.is_none()
             && self.tracker.as_ref().is_none_or(|tracker| tracker.is_empty())
     }
@@ -117,7 +121,7 @@ impl Sending {
     }
 
     pub fn slot_bytes(&self) -> usize {
-        self.queue.allocated_bytes()
+        self.queue.allocated_bytes() + self.withheld_live().map_or(0, |live| live.queue.allocated_bytes())
     }
 
     /// Advances a delivery, and adds to `steps` what the cluster has to record.
@@ -174,14 +178,16 @@ impl Sending {
     }
 
     pub(super) fn unsent(&self) -> Option<(usize, Arc<Message>)> {
-        let own = self.queue.iter().filter(|(_, options)| options.share.is_none());
+        let withheld = self.withheld_live().into_iter().flat_map(|live| live.queue.iter());
+        let own = self.queue.iter().chain(withheld).filter(|(_, options)| options.share.is_none());
         let (index, (newest, _)) = own.enumerate().last()?;
         Some((index + 1, newest.message.clone()))
     }
 
     pub(super) fn take_unacknowledged(&mut self) -> Vec<Unacknowledged> {
         let queue = std::mem::take(&mut self.queue);
-        let queued = queue.iter().filter_map(|(shared, options)| {
+        let withheld = self.take_withheld_live().map(|live| live.queue).unwrap_or_default();
+        let queued = queue.iter().chain(withheld.iter()).filter_map(|(shared, options)| {
             Some(Unacknowledged {
                 share: options.share?,
                 qos: options.qos,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use mqtt::{Message, QoS};
-use state::QueueSeq;
 use state::limits::PACKET_IDS;
+use state::{QueueSeq, packet_id_of};
 
 use super::{GroupDelivery, JobTicket};
 use crate::{held_bytes, overhead};
@@ -18,13 +18,6 @@ const QUARTER: u64 = PACKET_IDS / 4;
 const FIRST_COPY_IDS: u64 = 12_288;
 /// Scattered ids that are tried for a repeated job, before the next free one.
 const SPARE_TRIES: u64 = 16;
-
-/// The packet id of a queue position. It is the same on every connection of the session, so a new owner
-/// derives the same ids [MQTT-4.4.0-1].
-pub fn packet_id_of(seq: QueueSeq) -> u16 {
-    // At most 65,535, so it fits.
-    (1 + seq % PACKET_IDS) as u16
-}
 
 /// What a delivery waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

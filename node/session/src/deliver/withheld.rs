@@ -5,6 +5,7 @@ use state::{AclDigest, QueueSeq};
 
 use super::QueuedDeliveries;
 use super::sending::Sending;
+use super::withheld_live::LiveQueue;
 
 #[derive(Debug, Default)]
 pub(super) struct Withholding {
@@ -12,6 +13,8 @@ pub(super) struct Withholding {
     acl: Option<AclDigest>,
     unreported: Vec<QueueSeq>,
     phase: Phase,
+    /// Here, so that a connection that withholds nothing pays for one pointer.
+    pub live: Option<LiveQueue>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +38,13 @@ impl Withholding {
 }
 
 impl Sending {
-    pub(super) fn is_readmitting(&self) -> bool {
+    #[inline]
+    pub(super) fn may_deliver(&self, withheld_under: Option<AclDigest>) -> bool {
+        self.withholding.as_ref().and_then(|withholding| withholding.acl) == withheld_under
+            && !self.is_readmitting()
+    }
+
+    fn is_readmitting(&self) -> bool {
         self.withholding.as_ref().is_some_and(|withholding| withholding.phase == Phase::Readmitting)
     }
 
@@ -85,8 +94,8 @@ impl QueuedDeliveries<'_> {
     }
 
     /// Stops deliveries until [`Self::finish_readmit`], and returns the first position that was not taken. `None`: the state
-    /// does not know all withheld positions yet, or those below `pinned_upto` have to be sent first.
-    pub fn begin_readmit(self, pinned_upto: QueueSeq) -> Option<QueueSeq> {
+    /// does not know all withheld positions yet.
+    pub fn begin_readmit(self) -> Option<QueueSeq> {
         let mut out = self.conn.out.lock();
         if out.is_closing() {
             return None;
@@ -94,7 +103,7 @@ impl QueuedDeliveries<'_> {
         let sending = out.try_sending_mut()?;
         let sent = sending.window.next();
         let withholding = sending.withholding.get_or_insert_default();
-        if withholding.phase != Phase::Idle || !withholding.unreported.is_empty() || sent < pinned_upto {
+        if withholding.phase != Phase::Idle || !withholding.unreported.is_empty() {
             return None;
         }
         withholding.phase = Phase::Readmitting;
@@ -105,7 +114,9 @@ impl QueuedDeliveries<'_> {
     pub fn finish_readmit(self, next: QueueSeq) {
         let mut out = self.conn.out.lock();
         let Some(sending) = out.try_sending_mut() else { return };
-        sending.withholding = None;
+        let live = sending.withholding.take().and_then(|withholding| withholding.live);
+        sending.withholding =
+            live.map(|live| Box::new(Withholding { live: Some(live), ..Withholding::default() }));
         if let Some(last) = next.checked_sub(1) {
             sending.window.skip(last);
         }

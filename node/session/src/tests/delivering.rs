@@ -167,14 +167,14 @@ fn queued_deliveries_are_sent_once_and_in_order() {
     let mut h = Harness::connected(Version::V5, Limits { inflight_max: 3, ..Limits::default() }, true);
     let items: Vec<QueuedDelivery> =
         (0..5).map(|seq| stored(seq, &[b'a' + seq as u8], QoS::AtLeastOnce)).collect();
-    assert_eq!(h.conn.queued().deliver(&fence(), &items[..2], 0), 2);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items[..2], None, 0), 2);
     // Another thread read the queue at the same time.
-    assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 3);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 3);
     assert_eq!(h.conn.queued().next_seq(), 3);
     assert_eq!(h.take(), ["PUBLISH s a q1 id 1", "PUBLISH s b q1 id 2", "PUBLISH s c q1 id 3"]);
     ack(&mut h, Ack::Pub, 2, OK);
     assert_eq!(h.service.take_calls(), ["progress [(1, Done)]", "wants more"]);
-    assert_eq!(h.conn.queued().deliver(&fence(), &items[3..], 0), 1);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items[3..], None, 0), 1);
     assert_eq!(h.take(), ["PUBLISH s d q1 id 4"]);
     let both = [
         encoded(|b| encode::puback(b, Version::V5, 1, OK)),
@@ -192,7 +192,7 @@ fn stored_qos_2_sends_pubrel_once_pubrec_is_recorded() {
     let mut h = Harness::connected(Version::V5, Limits::default(), true);
     let received = QueuedDelivery { received: true, dup: true, ..stored(65_535, b"old", QoS::ExactlyOnce) };
     let dup = QueuedDelivery { dup: true, ..stored(65_536, b"dup", QoS::ExactlyOnce) };
-    assert_eq!(h.conn.queued().deliver(&fence(), &[received, dup], 0), 2);
+    assert_eq!(h.conn.queued().deliver(&fence(), &[received, dup], None, 0), 2);
     assert_eq!(h.take(), ["PUBREL 1 00", "PUBLISH s dup q2 id 2 dup"]);
     ack(&mut h, Ack::Rec, 2, OK);
     ack(&mut h, Ack::Rec, 2, OK);
@@ -217,7 +217,7 @@ fn queued_deliveries_that_cannot_be_sent_are_reported_as_done() {
     h.service.take_calls();
     let items = [stored(0, &[0; 50], QoS::AtLeastOnce), stored(1, b"fits", QoS::AtLeastOnce)];
     let wakes = h.transport.wakes.load(Ordering::Relaxed);
-    assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 2);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 2);
     assert!(h.transport.wakes.load(Ordering::Relaxed) > wakes);
     assert_eq!(h.take(), ["PUBLISH s fits q1 id 2"]);
     h.inbound.attend(&h.conn, 0);
@@ -311,7 +311,7 @@ fn pubrel_of_a_resumed_session_takes_no_room_in_the_window() {
         |seq| QueuedDelivery { received: true, dup: true, ..stored(seq, b"received", QoS::ExactlyOnce) };
     let dup = QueuedDelivery { dup: true, ..stored(0, b"dup", QoS::AtLeastOnce) };
     let items = [dup, received(1), received(2), stored(3, b"new", QoS::AtLeastOnce)];
-    assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 3);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 3);
     assert_eq!(h.take(), ["PUBLISH s dup q1 id 1 dup", "PUBREL 2 00", "PUBREL 3 00"]);
 }
 

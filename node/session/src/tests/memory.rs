@@ -152,7 +152,7 @@ fn small_deliveries_and_answers_need_no_room() {
 fn a_queue_that_waits_for_memory_is_resumed_although_its_connection_holds_nothing() {
     let mut h = clients(1, true).remove(0);
     let (all, items) = (exhaust(&h, Category::Outbound), [stored(0, &vec![b'x'; LARGE], QoS::AtLeastOnce)]);
-    assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 0);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 0);
     assert!(!h.conn.queued().begin_load(1, LARGE));
     assert_eq!(h.conn.paced().room(QoS::AtMostOnce), 0);
     run(&mut h, 0);
@@ -161,7 +161,7 @@ fn a_queue_that_waits_for_memory_is_resumed_although_its_connection_holds_nothin
     run(&mut h, 1_000);
     assert_eq!(h.service.take_calls(), ["wants more"]);
     assert!(h.conn.paced().room(QoS::AtMostOnce) > 0);
-    assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 1);
+    assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 1);
 }
 
 #[test]
@@ -173,9 +173,9 @@ fn a_read_from_the_store_keeps_its_room_and_a_full_socket_gets_no_more() {
     assert!(h.conn.queued().begin_load(1, items[0].message.size_bytes()));
     assert_eq!(h.conn.queued().load_limit(), None);
     let all = exhaust(&h, Category::Outbound);
-    h.conn.queued().finish_load(|| assert_eq!(h.conn.queued().deliver(&fence(), &items[..1], 0), 1));
+    h.conn.queued().finish_load(|| assert_eq!(h.conn.queued().deliver(&fence(), &items[..1], None, 0), 1));
     drop(all);
-    assert_eq!((h.conn.queued().load_limit(), h.conn.queued().deliver(&fence(), &items, 0)), (None, 1));
+    assert_eq!((h.conn.queued().load_limit(), h.conn.queued().deliver(&fence(), &items, None, 0)), (None, 1));
 }
 
 #[test]

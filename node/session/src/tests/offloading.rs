@@ -33,7 +33,7 @@ fn live(h: &Harness, bytes: usize) -> bool {
 
 fn queued(h: &Harness, bytes: usize) -> bool {
     let next = stored(h.conn.queued().next_seq(), &vec![b'x'; bytes], QoS::AtLeastOnce);
-    h.conn.queued().deliver(&fence(), &[next], 0) == 1
+    h.conn.queued().deliver(&fence(), &[next], None, 0) == 1
 }
 
 fn streamed(h: &Harness, bytes: usize) -> bool {
@@ -132,7 +132,8 @@ fn a_backlog_never_fills_an_outbox_beyond_what_can_be_offloaded() {
         let (mut h, backlog) = (client(Limits::default()), queue(count, bytes));
         let mut received = 0;
         while received < backlog.len() {
-            let taken = after_slow_writes(|| h.conn.queued().deliver(&fence(), &backlog[received..], 0));
+            let taken =
+                after_slow_writes(|| h.conn.queued().deliver(&fence(), &backlog[received..], None, 0));
             assert!(taken > 0 && h.take().is_empty());
             h.conn.writer().flush();
             assert_eq!(h.take().len(), taken);

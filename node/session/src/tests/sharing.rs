@@ -102,7 +102,7 @@ fn a_message_in_the_queues_of_persistent_sessions_is_charged_once() {
     let items = [stored(0, &vec![b'x'; IMAGE_BYTES], QoS::AtLeastOnce)];
     for h in &all {
         stall(h);
-        assert_eq!(h.conn.queued().deliver(&fence(), &items, 0), 1);
+        assert_eq!(h.conn.queued().deliver(&fence(), &items, None, 0), 1);
     }
     assert!((IMAGE_BYTES..2 * IMAGE_BYTES).contains(&(buffered(&all[0]) as usize)));
     for h in &mut all {

@@ -305,6 +305,7 @@ impl ClaimHandler<'_> {
     pub(crate) fn sweep(&mut self, client: &str) {
         let user = self.presence().user_of(client);
         self.settle(client);
+        self.subscriptions().expire_withheld(client);
         self.backlog().follow_if_offline(client);
         self.tell_users(user);
     }

@@ -279,26 +279,27 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// A member refused the delivery: another one gets it, preferably a connected one. The message is dropped
-    /// if there is none, or if it was moved too often.
-    pub(crate) fn reassign_refused(&mut self, entry: Entry, refused_by: &str) {
-        let Some(full) = entry.group().cloned() else { return };
-        let moves = entry.moves().saturating_add(1);
-        let among = Among { except: Some(refused_by), ..Among::ALL };
-        let queued_message = entry.message();
-        let Some(message) = queued_message.inline().cloned() else { return };
+    /// A member refused the delivery: another one gets it, or else it is dropped.
+    pub(crate) fn reassign_refused(&mut self, entry: &Entry, refused_by: &str) {
+        if !self.pass_on(entry, refused_by)
+            && let (Some(full), Some(message)) = (entry.group(), entry.message().inline())
+        {
+            self.no_member(full, message);
+        }
+    }
+
+    /// Gives a delivery to another member, preferably a connected one. False: there is none, or it was moved too often.
+    pub(crate) fn pass_on(&mut self, entry: &Entry, from: &str) -> bool {
+        let (queued_message, moves) = (entry.message(), entry.moves().saturating_add(1));
+        let (Some(full), Some(message)) = (entry.group(), queued_message.inline()) else { return false };
         if moves > MOVES_MAX {
-            return self.no_member(&full, &message);
+            return false;
         }
+        let among = Among { except: Some(from), ..Among::ALL };
         let pick = self
-            .pick(&full, queued_message, &message, among)
-            .or_else(|| self.offline_member(&full, &message, refused_by));
-        match pick {
-            Some(pick) => {
-                self.give_and_wake(&full, queued_message, &message, moves, pick);
-            }
-            None => self.no_member(&full, &message),
-        }
+            .pick(full, queued_message, message, among)
+            .or_else(|| self.offline_member(full, message, from));
+        pick.map(|pick| self.give_and_wake(full, queued_message, message, moves, pick)).is_some()
     }
 
     /// A persistent member that is not connected or has no room, but stores the message.

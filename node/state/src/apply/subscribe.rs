@@ -380,7 +380,7 @@ impl SubscriptionHandler<'_> {
             self.dispatcher().requeue(returned);
         }
         for entry in refused {
-            self.dispatcher().reassign_refused(entry, client);
+            self.dispatcher().reassign_refused(&entry, client);
         }
         self.dispatcher().hand_out_to(client);
         if replays {
@@ -400,7 +400,7 @@ impl SubscriptionHandler<'_> {
         BacklogHandler { cluster, routing, sessions, queues, cx }
     }
 
-    fn dispatcher(&mut self) -> Dispatcher<'_> {
+    pub(super) fn dispatcher(&mut self) -> Dispatcher<'_> {
         Dispatcher::new(self.cluster, self.routing, self.sessions, self.queues, self.cx)
     }
 }

@@ -307,11 +307,6 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
-    /// Deliveries that the ACL denies can be [withheld](crate::Command::Withhold).
-    pub fn can_withhold(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
     /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
     pub(crate) fn can_move_flows(&self) -> bool {
         self.feature_level >= V0_4
@@ -327,6 +322,13 @@ impl Cluster {
     /// [transferred](crate::Command::TransferSession). Removing a user ends its sessions.
     #[inline]
     pub fn binds_sessions_to_users(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
+    /// [Withheld](crate::Command::Withhold) deliveries keep their order and their packet IDs, and are bounded by time
+    /// instead of by number.
+    #[inline]
+    pub fn withholds_without_loss(&self) -> bool {
         self.feature_level >= V0_5
     }
 

@@ -184,6 +184,7 @@ fields! {
         1 => receipt_digests since V0_4,
         2 => receipts_in_doubt since V0_4,
         3 => withheld since V0_4,
+        4 => withholding since V0_5,
     }
     Delayed {}
     Feed {}

@@ -24,7 +24,9 @@ impl Queue {
                 count += u64::from(!entry.received);
                 // The client may hold the packet id, and would take a later message with that id for a duplicate. Only a
                 // PUBREL releases it, which needs no payload.
-                if entry.qos == QoS::ExactlyOnce && (entry.received || seq < self.dup_upto) {
+                if entry.qos == QoS::ExactlyOnce
+                    && (entry.received || entry.may_have_been_sent(seq, self.dup_upto))
+                {
                     let (body, received) =
                         (Body::Inline(Arc::new(placeholder())), entry.queued_message.received);
                     entry.queued_message = QueuedMessage::new(body, received, false, &queues.memory);
@@ -101,7 +103,7 @@ impl Entry {
     }
 }
 
-fn placeholder() -> Message {
+pub(super) fn placeholder() -> Message {
     Message {
         content: mqtt::Content::new("", &[], &[], ""),
         qos: QoS::ExactlyOnce,

@@ -6,6 +6,7 @@ use mqtt::QoS;
 use smallvec::SmallVec;
 
 use super::memory::QueuedMessage;
+use crate::QueueSeq;
 
 /// One delivery.
 #[derive(Debug)]
@@ -18,6 +19,8 @@ pub(crate) struct Entry {
     pub(super) retain: bool,
     /// QoS 2: PUBREC is recorded.
     pub(super) received: bool,
+    /// When it was first withheld, in seconds of the session clock; 0: never.
+    pub(super) withheld_at_s: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub(super) struct Extra {
     pub group: Option<Arc<str>>,
     /// How many members of it refused the message.
     pub moves: u8,
+    /// Of a QoS 2 delivery that lost its position after it may have been sent. The client may hold this ID.
+    pub packet_id: Option<u16>,
 }
 
 impl Clone for Entry {
@@ -69,14 +74,39 @@ impl Entry {
             Arc::clone(queued_message),
             qos,
             retain,
-            Extra { ids, group: Some(Arc::clone(group)), moves },
+            Extra { ids, group: Some(Arc::clone(group)), moves, packet_id: None },
         )
     }
 
     pub(super) fn with(queued_message: Arc<QueuedMessage>, qos: QoS, retain: bool, extra: Extra) -> Self {
         let extra = (extra != Extra::default()).then(|| Arc::new(extra));
         queued_message.add_entry(extra.is_some());
-        Self { queued_message, extra, qos, retain, received: false }
+        Self { queued_message, extra, qos, retain, received: false, withheld_at_s: 0 }
+    }
+
+    /// The same delivery, which must be sent with this packet ID.
+    pub(super) fn with_packet_id(&self, packet_id: u16) -> Self {
+        let extra =
+            Extra { packet_id: Some(packet_id), ..self.extra.as_deref().cloned().unwrap_or_default() };
+        let mut entry = Self::with(Arc::clone(&self.queued_message), self.qos, self.retain, extra);
+        (entry.received, entry.withheld_at_s) = (self.received, self.withheld_at_s);
+        entry
+    }
+
+    #[inline]
+    pub(super) fn packet_id(&self) -> Option<u16> {
+        self.extra.as_ref()?.packet_id
+    }
+
+    /// Whether an earlier owner may have sent it, if it has position `seq`.
+    #[inline]
+    pub(super) fn may_have_been_sent(&self, seq: QueueSeq, dup_upto: QueueSeq) -> bool {
+        seq < dup_upto || self.packet_id().is_some()
+    }
+
+    /// Whether another member of a shared subscription may get an entry that has no position [MQTT-4.8.2-5].
+    pub(crate) fn is_reassignable(&self) -> bool {
+        self.group().is_some() && self.packet_id().is_none()
     }
 
     pub(crate) fn message(&self) -> &Arc<QueuedMessage> {

@@ -36,9 +36,10 @@ pub use queue::DeliveryStep;
 pub(crate) use queue::Queue;
 pub(crate) use snapshot::{
     BacklogItem, Corruption, MessageItem, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, WithheldItem,
+    WithholdingItem,
 };
 pub(crate) use spill::Spill;
-pub use withheld::AclDigest;
+pub use withheld::{AclDigest, packet_id_of};
 
 /// What all queues share.
 #[derive(Debug, Default)]

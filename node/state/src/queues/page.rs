@@ -48,7 +48,7 @@ pub struct DeliveryPage {
     pub needs_load: bool,
     /// More follows in the store.
     pub has_backlog: bool,
-    /// Set if the session has withheld deliveries: the ACL that denied them.
+    /// Set if the session withholds deliveries: the ACL that denies them.
     pub withheld_under: Option<AclDigest>,
     /// Where to continue reading.
     pub next: QueueSeq,
@@ -80,7 +80,7 @@ impl Queue {
                 page.next = *seq;
                 break;
             }
-            let dup = *seq < self.dup_upto;
+            let dup = entry.may_have_been_sent(*seq, self.dup_upto);
             let is_revoked = entry.is_revoked() || (!dup && entry.is_cancelled());
             // Only a PUBREL releases a packet id that the client may hold.
             let received = entry.received || (is_revoked && dup && entry.qos == QoS::ExactlyOnce);
@@ -153,7 +153,7 @@ impl Queue {
         Pending {
             position,
             reserved: position < self.next,
-            dup: position < self.dup_upto,
+            dup: entry.may_have_been_sent(position, self.dup_upto),
             qos: entry.qos,
             received_ms: entry.queued_message.received_ms(),
             body: entry.queued_message.body.clone(),

@@ -4,7 +4,7 @@ use mqtt::QoS;
 use serde::{Deserialize, Serialize};
 
 use super::held::Held;
-use super::{Entry, QueueContext};
+use super::{Entry, QueueContext, packet_id_of};
 use crate::backlog::cursors::Cursors;
 use crate::backlog::feeds::Feeds;
 use crate::compact::Sparse;
@@ -158,7 +158,10 @@ impl Queue {
         let expired = self.held.waiting.iter().take_while(|entry| entry.is_expired(qcx.clock_ms));
         let left =
             expired.fold(self.total(feeds), |left, entry| left - Size::of(entry.message().size_bytes()));
-        left.messages > 0 && (left + Size::of(size_bytes)).exceeds(qcx.limits.size())
+        // A queue that only waits for the ACL must not hold up publishers.
+        left.messages > 0
+            && (left + Size::of(size_bytes)).exceeds(qcx.limits.size())
+            && !(self.withheld_due_ms().is_some() && self.is_withholding_full(qcx.is_memory_short))
     }
 
     /// Removes expired messages from the front of the waiting ones.
@@ -180,14 +183,21 @@ impl Queue {
         self.held.edit_if_any(|held| {
             while held.window.len() < most {
                 let (len, bytes) = (held.window.len(), held.window_bytes);
+                let is_id_free = len + held.withheld.packet_ids.len() < PACKET_IDS as usize;
                 let fits = |entry: &Entry| {
-                    len == 0 || !limits.are_exceeded_by(len + 1, bytes + entry.queued_message.size_bytes())
+                    (len == 0 || !limits.are_exceeded_by(len + 1, bytes + entry.queued_message.size_bytes()))
+                        && (is_id_free || entry.packet_id().is_some())
                 };
                 let next = held.pop_waiting_if(|entry| entry.is_expired(clock_ms) || fits(entry));
                 let Some(entry) = next else { break };
                 if entry.is_expired(clock_ms) {
                     qcx.note_dropped(&entry);
                     continue;
+                }
+                if let Some(packet_id) = entry.packet_id() {
+                    held.withheld.edit(|withheld| withheld.packet_ids.remove(&packet_id));
+                    self.next +=
+                        (PACKET_IDS + u64::from(packet_id) - u64::from(packet_id_of(self.next))) % PACKET_IDS;
                 }
                 while is_packet_id_in_use(held, self.next) {
                     self.next += 1;
@@ -220,6 +230,7 @@ impl Queue {
             while let Some((&last, entry)) = held.window.last_key_value()
                 && last >= upto
                 && !entry.received
+                && entry.packet_id().is_none()
                 && let Some(entry) = held.take_from_window(last)
             {
                 held.put_first(entry);
@@ -247,9 +258,10 @@ impl Queue {
     /// The deliveries of an ended session that another member of a shared subscription may get. QoS 2
     /// messages that may have been sent are not among them [MQTT-4.8.2-5].
     pub(crate) fn into_reassignable(self) -> impl Iterator<Item = Entry> {
-        let Held { window, waiting, .. } = self.held.into_inner();
+        let Held { window, waiting, withheld, .. } = self.held.into_inner();
+        let withheld = withheld.into_inner().take_entries().into_iter().map(|(_, entry)| entry);
         let sent = window.into_values().filter(|e| e.qos == QoS::AtLeastOnce);
-        sent.chain(waiting).filter(|e| e.group().is_some())
+        withheld.chain(sent).chain(waiting).filter(Entry::is_reassignable)
     }
 
     /// How many deliveries are lost if the session ends now, and the topic of one. The client has those with a PUBREC.
@@ -257,7 +269,7 @@ impl Queue {
         let is_lost =
             |e: &&Entry| !e.received && !e.is_revoked() && (e.group().is_none() || e.qos == QoS::ExactlyOnce);
         let unsent = self.held.withheld.iter().chain(self.held.waiting.iter()).chain(self.behind());
-        let unsent = unsent.filter(|e| e.group().is_none() && !e.is_revoked());
+        let unsent = unsent.filter(|e| !e.is_reassignable() && !e.received && !e.is_revoked());
         let mut lost = self.held.window.values().filter(is_lost).chain(unsent).peekable();
         let topic = lost.peek().and_then(|entry| entry.topic());
         (lost.count() as u64 + (self.total(feeds) - self.in_memory()).messages, topic)
@@ -271,7 +283,7 @@ impl Queue {
     /// Removes and returns messages of shared subscriptions that were never sent, oldest first: other members
     /// may get them at once.
     pub(crate) fn take_waiting_shared(&mut self) -> Vec<Entry> {
-        self.take_waiting(|entry| entry.group().is_some())
+        self.take_waiting(Entry::is_reassignable)
     }
 
     /// Removes and returns the waiting entries that are `wanted`, oldest first.
@@ -322,8 +334,11 @@ impl Queue {
     }
 }
 
-/// Whether a delivery in the window uses the packet id of this position, which is beyond all of them.
+/// Whether another delivery uses the packet id of this position, which is beyond the window.
 fn is_packet_id_in_use(held: &Held, seq: QueueSeq) -> bool {
+    if held.withheld.packet_ids.contains(&packet_id_of(seq)) {
+        return true;
+    }
     let Some((head, _)) = held.window.first_key_value() else { return false };
     let before = |seq: &QueueSeq| seq.checked_sub(PACKET_IDS).filter(|seq| seq >= head);
     std::iter::successors(before(&seq), before).any(|seq| held.window.contains_key(&seq))

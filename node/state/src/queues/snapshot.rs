@@ -1,5 +1,6 @@
 //! Queues in snapshots. Messages come first, once each, and entries refer to them by number.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::entry::Extra;
 use super::memory::{QueuedMessage, Received};
 use super::payloads::{FirstItems, Interner, shareable};
+use super::withheld::Timer;
 use super::{AclDigest, Entry, Queue, Queues};
 use crate::backlog::cursors::Cursors;
 use crate::{Address, Body, Offset, QueueSeq, ReaderTag};
@@ -51,6 +53,24 @@ pub(crate) struct OverflowItem {
 pub(crate) struct WithheldItem {
     acl: AclDigest,
     entries: Vec<EntryItem>,
+}
+
+/// What release 0.5 added to [`WithheldItem`] and to the entries that were withheld once.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WithholdingItem {
+    timer: Timer,
+    packet_ids: BTreeSet<u16>,
+    /// Of the withheld entries. Empty: all are 0.
+    positions: Vec<QueueSeq>,
+    marks: Vec<MarkItem>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct MarkItem {
+    /// Position in [`Queue::entries`].
+    entry: usize,
+    withheld_at_s: u32,
+    packet_id: Option<u16>,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -145,6 +165,25 @@ impl QueueEncoder {
         WithheldItem { acl: queue.withheld_under().unwrap_or_default(), entries }
     }
 
+    pub(crate) fn withholding(queue: &Queue) -> WithholdingItem {
+        let withheld = &queue.held.withheld;
+        let marks = queue.entries().enumerate().filter_map(|(at, entry)| {
+            let (withheld_at_s, packet_id) = (entry.withheld_at_s, entry.packet_id());
+            (withheld_at_s != 0 || packet_id.is_some()).then_some(MarkItem {
+                entry: at,
+                withheld_at_s,
+                packet_id,
+            })
+        });
+        let has_positions = withheld.positions().any(|seq| seq != 0);
+        WithholdingItem {
+            timer: withheld.timer,
+            packet_ids: withheld.packet_ids.clone(),
+            positions: if has_positions { withheld.positions().collect() } else { Vec::new() },
+            marks: marks.collect(),
+        }
+    }
+
     fn waiting(&self, queue: &Queue) -> Vec<EntryItem> {
         queue.held.waiting.iter().map(|entry| self.entry(entry)).collect()
     }
@@ -219,12 +258,36 @@ impl QueueDecoder {
     }
 
     /// Adds its withheld deliveries to a decoded queue.
-    pub(crate) fn withheld(&mut self, queue: &mut Queue, item: WithheldItem) -> Result<(), Corruption> {
-        for entry in item.entries {
-            let entry = self.entry(entry)?;
-            queue.held.edit(|held| held.withheld.edit(|withheld| withheld.push(entry, item.acl)));
+    pub(crate) fn withheld(
+        &mut self,
+        queue: &mut Queue,
+        item: WithheldItem,
+        more: WithholdingItem,
+    ) -> Result<(), Corruption> {
+        if item.entries.is_empty() && more == WithholdingItem::default() {
+            return Ok(());
         }
-        Ok(())
+        let WithholdingItem { timer, packet_ids, positions, marks } = more;
+        let entries: Vec<Entry> =
+            item.entries.into_iter().map(|entry| self.entry(entry)).collect::<Result<_, _>>()?;
+        let mut marks = marks.into_iter().peekable();
+        queue.held.edit(|held| {
+            held.withheld.edit(|withheld| {
+                (withheld.acl, withheld.timer, withheld.packet_ids) = (item.acl, timer, packet_ids);
+                let positions = positions.into_iter().chain(std::iter::repeat(0));
+                positions.zip(entries).for_each(|(seq, entry)| withheld.push(seq, entry));
+                // Nothing behind the backlog was ever withheld.
+                let all = withheld.iter_mut().chain(held.window.values_mut()).chain(held.waiting.iter_mut());
+                for (at, entry) in all.enumerate() {
+                    let Some(mark) = marks.next_if(|mark| mark.entry == at) else { continue };
+                    entry.withheld_at_s = mark.withheld_at_s;
+                    if let Some(packet_id) = mark.packet_id {
+                        *entry = entry.with_packet_id(packet_id);
+                    }
+                }
+            });
+        });
+        marks.next().map_or(Ok(()), |_| Err("the snapshot marks a delivery that does not exist"))
     }
 
     pub(crate) fn queue(&mut self, item: QueueItem) -> Result<Queue, Corruption> {
@@ -261,7 +324,7 @@ impl QueueDecoder {
             message,
             item.qos,
             item.retain,
-            Extra { ids: item.ids.into(), group, moves: item.moves },
+            Extra { ids: item.ids.into(), group, moves: item.moves, packet_id: None },
         );
         entry.received = item.received;
         Ok(entry)

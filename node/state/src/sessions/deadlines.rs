@@ -1,4 +1,4 @@
-//! When a will or an expiry is due for each session without an owner.
+//! When something is due for each session, such as its will or its expiry.
 
 use std::sync::Arc;
 
@@ -23,11 +23,23 @@ impl Deadlines {
         self.0.len()
     }
 
-    pub(super) fn insert(&mut self, at_ms: u64, client: Arc<str>) {
+    pub(super) fn change(&mut self, client: &Arc<str>, before: Option<u64>, after: Option<u64>) {
+        if before == after {
+            return;
+        }
+        if let Some(at_ms) = before {
+            self.remove(at_ms, client);
+        }
+        if let Some(at_ms) = after {
+            self.insert(at_ms, Arc::clone(client));
+        }
+    }
+
+    fn insert(&mut self, at_ms: u64, client: Arc<str>) {
         self.0.replace_by((key(at_ms, &client), client), Ord::cmp);
     }
 
-    pub(super) fn remove(&mut self, at_ms: u64, client: &str) {
+    fn remove(&mut self, at_ms: u64, client: &str) {
         let wanted = (key(at_ms, client), client);
         self.0.remove_by(|(key, other)| (*key, &**other).cmp(&wanted));
     }

@@ -118,6 +118,8 @@ pub(crate) struct Sessions {
     /// Of all persistent sessions.
     subscriptions: usize,
     deadlines: Deadlines,
+    /// When the withheld deliveries of sessions expire.
+    withholding: Deadlines,
     logins: Logins,
     footprints: Footprints,
     /// See [`Self::clean_subscriptions`].
@@ -222,12 +224,14 @@ impl Sessions {
         self.session_mut(client)
     }
 
-    /// Changes a session's owner, will, expiry or subscriptions, and keeps the counts and indexes in step.
+    /// Changes a session's owner, will, expiry, subscriptions or withholding, and keeps the counts and indexes in step.
     pub(crate) fn update<R>(&mut self, client: &str, change: impl FnOnce(&mut Session) -> R) -> Option<R> {
         let session = self.session_mut(client)?;
         let (before, was_connected) = (session.deadline_ms(), session.owner.is_some());
         let (old, had) = (session.footprint(), session.subs.len());
+        let was_due_ms = session.queue.withheld_due_ms();
         let result = change(session);
+        let due_ms = session.queue.withheld_due_ms();
         let (new, has) = (session.footprint(), session.subs.len());
         let (after, is_connected) = (session.deadline_ms(), session.owner.is_some());
         self.subscriptions = self.subscriptions + has - had;
@@ -235,14 +239,10 @@ impl Sessions {
         if was_connected != is_connected {
             self.logins.set_connected(client, is_connected);
         }
-        if before != after {
+        if before != after || was_due_ms != due_ms {
             let key = Arc::clone(self.key(client)?);
-            if let Some(at) = before {
-                self.deadlines.remove(at, client);
-            }
-            if let Some(at) = after {
-                self.deadlines.insert(at, key);
-            }
+            self.deadlines.change(&key, before, after);
+            self.withholding.change(&key, was_due_ms, due_ms);
         }
         Some(result)
     }
@@ -277,9 +277,8 @@ impl Sessions {
         if let Claimed::Persistent(session) = &claimed {
             self.persistent += 1;
             self.subscriptions += session.subs.len();
-            if let Some(at) = session.deadline_ms() {
-                self.deadlines.insert(at, Arc::clone(&client));
-            }
+            self.deadlines.change(&client, None, session.deadline_ms());
+            self.withholding.change(&client, None, session.queue.withheld_due_ms());
         }
         self.note_footprint(&client, Footprint::default(), claimed.footprint());
         self.claims.insert(client, claimed);
@@ -297,9 +296,8 @@ impl Sessions {
             self.places.remove_all(client);
             self.persistent -= 1;
             self.subscriptions -= session.subs.len();
-            if let Some(at) = session.deadline_ms() {
-                self.deadlines.remove(at, client);
-            }
+            self.deadlines.change(&key, session.deadline_ms(), None);
+            self.withholding.change(&key, session.queue.withheld_due_ms(), None);
         }
         Some((key, claimed))
     }
@@ -375,6 +373,7 @@ impl Sessions {
         let Some(session) = self.session_mut(client) else { return };
         let Some((node, epoch)) = session.owner.and_then(|owner| cluster.nodes.up(owner)) else { return };
         let mut qcx = QueueContext::new(cluster, queues, cx);
+        session.queue.release_packet_ids(queues);
         let is_new = session.queue.reserve(session.reserved_max(), &mut qcx);
         qcx.report(|| ConsumerId::Session(client.into()), &mut cx.effects);
         if is_new || session.queue.has_backlog() {
@@ -454,7 +453,12 @@ impl Sessions {
 
     /// Clients with a deadline at or before the clock, the oldest first.
     pub(crate) fn due(&self, clock_ms: u64) -> impl Iterator<Item = &Arc<str>> {
-        self.deadlines.due(clock_ms)
+        self.deadlines.due(clock_ms).chain(self.withholding.due(clock_ms))
+    }
+
+    /// The sessions that may have withheld deliveries, those that expire first at the front.
+    pub(crate) fn withholding(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.withholding.due(u64::MAX)
     }
 
     /// Clients of one shard whose owner's epoch has ended.

@@ -210,6 +210,7 @@ impl Session {
         // `NEVER` stays as it is.
         self.expires_at_ms = self.expires_at_ms.saturating_add(by_ms);
         self.unfinished.edit_if_any(|due| due.will_at_ms = due.will_at_ms.saturating_add(by_ms));
+        self.queue.postpone_withheld(by_ms);
     }
 
     /// When a session without an owner expires or its will fires, whichever comes first.

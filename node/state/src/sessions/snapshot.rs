@@ -11,7 +11,9 @@ use super::subs::Subs;
 use super::{Claimed, CleanClaim};
 use crate::cluster::nodes::{EpochId, Nodes};
 use crate::cow::touch;
-use crate::queues::{Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues, WithheldItem};
+use crate::queues::{
+    Corruption, OverflowItem, QueueDecoder, QueueEncoder, QueueItem, Queues, WithheldItem, WithholdingItem,
+};
 use crate::subscription::Sub;
 use crate::{Incarnation, Will};
 
@@ -33,6 +35,8 @@ pub(crate) struct ClaimItem<S> {
     pub receipts_in_doubt: Vec<(u16, Digest)>,
     #[serde(skip)]
     pub withheld: WithheldItem,
+    #[serde(skip)]
+    pub withholding: WithholdingItem,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +96,10 @@ impl Claimed {
             receipt_digests: receipts.map(Receipts::digests).unwrap_or_default(),
             receipts_in_doubt: receipts.map(Receipts::in_doubt).unwrap_or_default(),
             withheld: self.session().map(|session| queues.withheld(&session.queue)).unwrap_or_default(),
+            withholding: self
+                .session()
+                .map(|session| QueueEncoder::withholding(&session.queue))
+                .unwrap_or_default(),
         }
     }
 
@@ -140,6 +148,7 @@ impl ClaimDecoder<'_> {
             receipt_digests,
             receipts_in_doubt,
             withheld,
+            withholding,
         } = item;
         if let Some(owner) = owner {
             self.nodes.record(owner).ok_or("the snapshot refers to an unknown node epoch")?;
@@ -155,7 +164,7 @@ impl ClaimDecoder<'_> {
         }
         let mut queue = self.decoder.queue(item.queue)?;
         self.decoder.overflow(&mut queue, overflow, self.queues)?;
-        self.decoder.withheld(&mut queue, withheld)?;
+        self.decoder.withheld(&mut queue, withheld, withholding)?;
         let text = |filter| {
             queue
                 .cursors()

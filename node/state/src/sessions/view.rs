@@ -187,9 +187,23 @@ impl<'a> SessionsView<'a> {
         Some(self.sessions.session(client)?.queue.position_from(from))
     }
 
-    /// The end of the QoS 2 deliveries that an earlier connection may have sent, and that must keep their packet IDs.
-    pub fn pinned_upto(self, client: &str) -> QueueSeq {
-        self.sessions.session(client).map_or(0, |session| session.queue.pinned_upto())
+    /// Whether the session can set no more deliveries aside, so that a denied one has to hold up its queue.
+    pub fn is_withholding_full(self, client: &str) -> bool {
+        let is_memory_short = self.cluster.pressure().memory;
+        // An older level makes room by dropping the oldest.
+        self.cluster.withholds_without_loss()
+            && self
+                .sessions
+                .session(client)
+                .is_some_and(|session| session.queue.is_withholding_full(is_memory_short))
+    }
+
+    /// The persistent sessions with withheld deliveries and their number, those that expire first at the front.
+    pub fn withholding(self) -> impl Iterator<Item = (&'a Arc<str>, u64)> {
+        let count = move |client: &'a Arc<str>| {
+            Some((client, self.sessions.session(client)?.queue.withheld().messages))
+        };
+        self.sessions.withholding().filter_map(count).filter(|(_, messages)| *messages > 0)
     }
 
     pub fn client(self, client: &str) -> Option<ClientInfo> {

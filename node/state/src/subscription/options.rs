@@ -77,6 +77,11 @@ impl SubscriptionFlags {
         self.get(RETAIN_HANDLING)
     }
 
+    /// Sets Retain Handling 2.
+    pub fn skip_retained(&mut self) {
+        self.set(RETAIN_HANDLING, 2);
+    }
+
     pub fn maker(self) -> Maker {
         match self.get(MAKER) {
             0 => Maker::Client,

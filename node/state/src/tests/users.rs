@@ -97,7 +97,10 @@ fn a_reused_username_inherits_nothing_unless_the_operator_keeps_it() {
         for change in [
             Change::SetGroup { name: "board".into(), subscriptions: Arc::default() },
             Change::SetMembers { group: "board".into(), add, remove: Vec::new() },
-            Change::SetUserQuotas { user: "ann".into(), quotas: Quotas { sessions: 5, ..Quotas::default() } },
+            Change::SetUserQuotas {
+                user: "ann".into(),
+                quotas: Quotas { sessions: Some(5), ..Quotas::default() },
+            },
         ] {
             assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);
         }
@@ -136,9 +139,7 @@ fn a_name_is_unusable_until_all_sessions_of_its_removed_user_have_ended() {
     }
     remove_ann(&mut rig, false);
     add_ann(&mut rig);
-    let mut snapshot = Vec::new();
-    rig.state.freeze().write(&mut snapshot).expect("written");
-    rig.state = State::read(&mut snapshot.as_slice(), Arc::default()).expect("read");
+    rig.state = store::restored(&rig.state);
 
     while let Due { clients, routes, .. } = rig.state.due(0, &mut SweepCursor::default(), 5)
         && !clients.is_empty()

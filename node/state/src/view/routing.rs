@@ -12,7 +12,7 @@ use crate::routing::index::Matches;
 use crate::routing::subscribers::{Hit, Subscribers, hits, per_session};
 use crate::sessions::Sessions;
 use crate::subscription::Sub;
-use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId, StoredOptions};
+use crate::{AtQos0, CONSUMER_PREFIX, Cluster, ConsumerId, NodeId};
 
 /// Few enough that a publish moves them cheaply.
 pub type NodeIds = SmallVec<NodeId, 4>;
@@ -274,22 +274,6 @@ impl<'a> RoutingView<'a> {
     /// See [`PublishMatch::fan_out`].
     pub fn fan_out(self, topic: &str) -> usize {
         self.routing.index.search(topic).fan_out()
-    }
-
-    /// The options of a persistent session's subscription `share`, or else of its ordinary ones that match `topic`.
-    pub fn matching_options(
-        self,
-        client: &str,
-        topic: &str,
-        share: Option<&str>,
-    ) -> SmallVec<StoredOptions, 4> {
-        if let Some(full) = share {
-            let member = self.sessions.session(client).and_then(|session| session.subs().get(full));
-            return member.map(|sub| sub.options).into_iter().collect();
-        }
-        // By the index, because this is asked for each delivery, and a session may have very many subscriptions.
-        let found = self.routing.index.search(topic);
-        found.sessions().filter_map(|sessions| sessions.get(client)).map(|sub| sub.options).collect()
     }
 
     /// Live nodes with a clean subscriber of exactly this filter, shared ones included.

@@ -134,6 +134,9 @@ pub struct Connected {
     /// For clean sessions only, like `queued`.
     subscriptions: u64,
     queued: u64,
+    /// The part of the unreplicated deliveries that the ACL denies.
+    #[serde(default)]
+    withheld: u64,
     /// Messages that the client did not get since it connected.
     #[serde(default)]
     dropped: u64,
@@ -251,6 +254,7 @@ fn connected_info(broker: &Broker, conn: &Conn) -> Option<Connected> {
         incarnation: conn.incarnation()?,
         subscriptions: broker.subscriptions.clean_subscription_count(conn) as u64,
         queued: u64::from(outstanding.in_flight) + outstanding.queued as u64,
+        withheld: outstanding.withheld as u64,
         dropped: broker.node.drops.of_connection(conn),
         connection: connection_info(broker, conn),
     })
@@ -272,6 +276,7 @@ fn client_info(
     if let Some(connected) = connected.as_ref().filter(|_| !info.persistent) {
         (subscriptions, queued) = (connected.subscriptions, connected.queued);
     }
+    let withheld_live = connected.as_ref().map_or(0, |connected| connected.withheld);
     ClientInfo {
         id: info.client.to_string(),
         connected: info.owner.is_some(),
@@ -281,9 +286,9 @@ fn client_info(
         expiry_s: info.expiry_s,
         expires_in_s: info.expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms) / 1_000),
         subscriptions,
-        queued,
+        queued: queued + withheld_live,
         queued_bytes: info.queued_bytes as u64,
-        withheld: info.withheld,
+        withheld: info.withheld + withheld_live,
         dropped: info.dropped + connected.as_ref().map_or(0, |connected| connected.dropped),
         connection: connected.map(|connected| connected.connection).unwrap_or_default(),
     }

@@ -8,8 +8,8 @@ use broker::audit;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::{Member, Node};
-use session::{Unsettled, packet_id_of};
-use state::{Body, Pending, RecordSource};
+use session::Unsettled;
+use state::{Body, Pending, RecordSource, packet_id_of};
 
 use super::kick::refuse_flow_queue;
 use super::no_such_client;

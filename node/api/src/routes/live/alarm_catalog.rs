@@ -160,6 +160,12 @@ const KINDS: &[Kind] = &[
         "how-to/monitoring.md#dropped-messages",
     ),
     shared(
+        "messages_withheld",
+        Warning,
+        "The ACL denies messages of existing subscriptions, which are kept in case that is a mistake.",
+        "reference/acl.md#withheld-messages",
+    ),
+    shared(
         "messages_dropped",
         Warning,
         "A node drops more than one message per second for slow consumers.",

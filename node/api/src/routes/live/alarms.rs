@@ -6,7 +6,7 @@ mod certificates;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use broker::{BacklogStats, UNREADABLE_REMEDY};
+use broker::{BacklogStats, UNREADABLE_REMEDY, WithheldSummary};
 use server::{Member, Node};
 use session::overload::Level;
 use state::{DropReason, Resource, flow_of_queue};
@@ -102,6 +102,7 @@ pub fn of_node(node: &Node, member: &Member) -> Vec<Alarm> {
     let fault = backlogs.store().fault().map(|fault| (fault.to_string(), fault.remedy()));
     alarms.extend(backlog(&node.info().name, &backlogs.stats(), backlogs.affected().as_deref(), fault));
     alarms.extend(drops(&node.info().name, |reason| member.broker.node.drops.recent(reason)));
+    alarms.extend(withheld(member.broker.withheld()));
     alarms.extend(load(node));
     alarms.extend(access_to_cluster(node, member));
     alarms.extend(clock(node));
@@ -251,6 +252,14 @@ fn drops(name: &str, recent: impl Fn(DropReason) -> u64) -> Vec<Alarm> {
         Some(warning("messages_discarded", text, help).about(reason.name()).at(count as f64))
     });
     alarms.collect()
+}
+
+fn withheld(WithheldSummary { messages, client }: WithheldSummary) -> Option<Alarm> {
+    let plural = if messages == 1 { "" } else { "s" };
+    let text = format!("the ACL withholds {messages} message{plural}, the most from client {:?}", client?);
+    let help = "if a rule is wrong, correct it within 24 hours; otherwise run `rookery clients unsubscribe` and \
+                `rookery clients purge`, or kick the client";
+    Some(warning("messages_withheld", text, help).at(messages as f64))
 }
 
 fn load(node: &Node) -> Vec<Alarm> {

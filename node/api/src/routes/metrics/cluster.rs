@@ -272,6 +272,12 @@ pub(super) const FAMILIES: &[Entry] = &[
         |c, to| to.set(c.counts.shared_waiting),
     ),
     Entry::gauge(
+        "rookery_withheld_messages",
+        "Messages that the ACL withholds from persistent sessions, cluster-wide, and from this node's connections; \
+         counts up to 1,000 clients of each kind",
+        |c, to| to.set(c.member.broker.withheld().messages),
+    ),
+    Entry::gauge(
         "rookery_queued_messages",
         "Messages queued for persistent sessions, cluster-wide; each counts once in memory, and once per \
          matching filter on disk",

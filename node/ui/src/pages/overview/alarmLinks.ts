@@ -20,6 +20,8 @@ export function alarmLinks(code: string, subject: string, node?: string): Link[]
             ['deniedDeliveries', events('drop', subject)],
           ]
         : [['clients', events('drop', subject)]];
+    case 'messages_withheld':
+      return [['deniedDeliveries', events('denial', 'subscribe')]];
     case 'messages_dropped':
       return [['clients', events('drop', 'slow_subscriber')]];
     case 'backlog_budget':

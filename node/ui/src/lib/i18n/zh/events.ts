@@ -35,6 +35,7 @@ const texts: typeof en = {
     connections_high: '连接数过高',
     reconnects: '频繁重连',
     messages_discarded: '消息被丢弃',
+    messages_withheld: '消息被暂扣',
     messages_dropped: '慢消费者丢失消息',
     forwards_refused: '转发失败',
     queue_full: '队列容量不足',

@@ -175,6 +175,10 @@ const texts: typeof en = {
       `工作队列 ${subject} 最早的任务已等待 ${Math.floor((value ?? 0) / 60)} 分钟`,
       '其消费者可能已离线、持续失败或处理过慢',
     ],
+    messages_withheld: ({ value }) => [
+      `ACL 暂扣了 ${value} 条消息`,
+      '如果规则有误，请在 24 小时内更正；否则请取消该客户端的订阅并清空其队列',
+    ],
     messages_dropped: ({ node, value }) => [
       `因客户端处理过慢，${node} 每秒丢弃 ${value} 条消息`,
       '请提高这些客户端的速度，或用共享订阅分担',
