@@ -1,13 +1,14 @@
 //! Authentication of simulated clients. Replicated users are checked by the real authenticator. Any other user name is
-//! accepted, and its password stands in for a token: it carries one claim, a device kind, a tenant or a subscription.
+//! accepted, and its password stands in for a token: it carries one claim, a device kind, a tenant, a subscription or
+//! an ACL.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{
-    Access, Authenticator, CacheContext, Chain, Judge, Login, PasswordCache, Passwords, Principal, Verdict,
-    WRONG_PASSWORD,
+    Access, Authenticator, CacheContext, Chain, Judge, Login, PasswordCache, Passwords, Principal, Rules,
+    Verdict, WRONG_PASSWORD,
 };
 use broker::Broker;
 use util::env;
@@ -31,6 +32,11 @@ pub fn with_tenant(options: Options, tenant: &str) -> Options {
 /// Logs in with a subscription that the server makes at CONNECT.
 pub fn with_subscription(options: Options, filter: &str, qos: u8) -> Options {
     options.user("presubscribed", &format!("subscribe={filter} qos={qos}"))
+}
+
+/// Logs in as `user` with rules of its own.
+pub fn with_rules(options: Options, user: &str, rules: &[String]) -> Options {
+    options.user(user, &format!("acl={}", rules.join(";")))
 }
 
 /// The access policy of every node. Clients without a user name stay anonymous.
@@ -90,6 +96,10 @@ impl Authenticator for TrustClaims {
             Some(("tenant", name)) => principal.tenant = name.parse().ok(),
             Some(("subscribe", template)) => {
                 principal.subscriptions = [template.parse().expect("a valid template")].into();
+            }
+            Some(("acl", rules)) => {
+                principal.rules =
+                    Rules(rules.split(';').map(|rule| rule.parse().expect("a valid rule")).collect());
             }
             _ => {}
         }

@@ -9,6 +9,7 @@ use site_link::Annotation;
 use state::{Epoch, Incarnation};
 
 use super::actors::{Phase, cast};
+use super::rights::{Login, Right};
 
 /// The number of a connection attempt, unique within the run.
 pub type ConnId = usize;
@@ -211,6 +212,20 @@ pub enum Usage {
     Write,
 }
 
+/// A message on a guarded topic that a reader has received.
+#[derive(Clone, Copy, Debug)]
+pub struct Receipt {
+    pub message: MessageId,
+    pub qos: u8,
+    pub is_retained: bool,
+    pub login: Login,
+    pub node: usize,
+    /// When the reader began to connect.
+    pub asked_ms: u64,
+    /// When the node wrote the message to its socket.
+    pub written_ms: u64,
+}
+
 /// A kind of request that a healthy node must serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Probe {
@@ -249,7 +264,7 @@ pub enum Event {
     LoggedIn { device: u64 },
     /// A SUBACK, or the CONNACK of a client that the server subscribes.
     Subscribed { filter: &'static str },
-    /// A PUBLISH is about to be sent. Recorded only for birth messages and at QoS 2.
+    /// A PUBLISH is about to be sent. Recorded only for birth messages, guarded topics and at QoS 2.
     Sending { message: MessageId },
     /// A message at QoS 1 is about to be sent again, on a new connection.
     Repeating { message: MessageId },
@@ -301,6 +316,12 @@ pub enum Event {
     Closed { end: End, alive_ms: u64, clock_ms: (u64, u64) },
     /// An operator changes the user's groups.
     Group(GroupStep),
+    /// An operator is about to grant a right.
+    Allowing(Right),
+    /// Its withdrawal has returned.
+    Withdrawn(Right),
+    /// A PUBLISH on a guarded topic that arrived.
+    Received(Receipt),
     /// The creation of a credential has returned.
     Granted(Credential),
     /// A password change, removal, ban or key revocation is about to be requested.

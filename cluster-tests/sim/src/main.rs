@@ -20,6 +20,7 @@ mod invariants;
 mod kernel;
 mod node;
 mod process;
+mod rights;
 mod rng;
 mod scenario;
 mod store;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use accounting::MemoryAccount;
-use auth::NoMatch;
 use axum::Router;
 use backlog::{MemoryVolume, MessageStore};
 use broker::{BacklogBudget, Broker, Front, LeaseLossRules, Permissions};
@@ -111,7 +110,7 @@ impl Machine {
             consensus: NodeConfig { snapshot_every, keep_log, ..NodeConfig::default() },
             runs_flow: scenario.flow,
             is_archived: scenario.archive,
-            has_users: scenario.users,
+            has_users: scenario.access,
             serves_api: scenario.users || scenario.api_keys || scenario.impairments,
             admitted: AtomicBool::new(number <= FOUNDERS),
             gone: AtomicBool::new(false),
@@ -300,8 +299,7 @@ impl Machine {
             connector: kernel.connector(),
             known: others.map(|m| (m.id, m.info().peer_addr)).collect(),
             lease_loss: LeaseLossRules::default(),
-            // By default, the first user would lock out all other clients.
-            permissions: Permissions { no_match: NoMatch::Allow, ..Permissions::default() },
+            permissions: Permissions::default(),
             delayed_limits: DelayPolicy::default(),
             downtime: DowntimePolicy::default(),
             disk: Arc::default(),

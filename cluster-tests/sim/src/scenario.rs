@@ -15,6 +15,7 @@ const BUDGETS_STREAM: u64 = 2003;
 const TENANTS_STREAM: u64 = 2004;
 const FENCING_STREAM: u64 = 2005;
 const ARCHIVE_STREAM: u64 = 2006;
+const ACCESS_STREAM: u64 = 2007;
 
 /// The limits of every node in a seed with greedy clients. They reach both within seconds.
 #[derive(Clone, Copy, Debug)]
@@ -154,6 +155,8 @@ pub struct Scenario {
     pub archive: bool,
     /// Replicated users whose credentials change, and their clients.
     pub users: bool,
+    /// The cluster has an ACL, and readers gain and lose access. Always with `users`: the first user closes the topics.
+    pub access: bool,
     /// API keys that are revoked, and programs that use them.
     pub api_keys: bool,
     /// With `sinks`: a reader that starts at a time, and a publisher whose deduplication windows expire.
@@ -195,7 +198,7 @@ impl Scenario {
             // They would leave no majority of accurate clocks.
             faults.retain(|(kind, _)| !matches!(kind, Kind::Drift | Kind::Jump));
         }
-        let drawn = Self {
+        let mut drawn = Self {
             faults,
             stops_leaders: false,
             pause_ms: rng.pick(&pauses),
@@ -232,12 +235,14 @@ impl Scenario {
             archive: Rng::new(seed, ARCHIVE_STREAM).chance(40),
             tenants: Rng::new(seed, TENANTS_STREAM).chance(35),
             users: fencing.chance(35),
+            access: Rng::new(seed, ACCESS_STREAM).chance(25),
             api_keys: fencing.chance(45),
             timed_sinks,
             skew,
             outage: fencing.chance(if timed_sinks { 35 } else { 5 }),
             impairments: false,
         };
+        drawn.access |= drawn.users;
         if copies.chance(20) {
             return drawn.with_refounding(copies.pick(&[Refounding::Restore, Refounding::Recover]));
         }

@@ -168,6 +168,17 @@ impl World {
         self.machine(number).has_lease()
     }
 
+    /// Whether the log says that this epoch of a node is over, so that none of its proposals can be applied any more.
+    pub fn has_ended(&self, number: usize, epoch: Epoch) -> bool {
+        let id = self.machine(number).id;
+        // A node that is joining has no state yet.
+        let mut serving = self.members().filter(|machine| machine.has_lease()).filter_map(|m| m.member());
+        serving.any(|member| {
+            let status = member.broker.state().cluster().node(id);
+            status.is_none_or(|status| (status.epoch, !status.up) > (epoch, false))
+        })
+    }
+
     /// Updates the observations after a step.
     pub fn look(&self, history: &History) {
         let (mut ended, mut given_up, mut elected) = (Vec::new(), Vec::new(), None);

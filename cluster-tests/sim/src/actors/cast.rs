@@ -161,6 +161,19 @@ pub const GROUP_SESSION: Subscriber =
     Subscriber { source: Source::Group, ..subscriber("groups", "ann-session", GROUP_FILTER, 1) };
 pub const GROUP_WATCHER: &str = "ann-clean";
 
+/// Publishers on the guarded topics, which the ACL restricts. The index is their QoS, and QoS 1 is retained.
+pub const GUARDED_PUBLISHERS: [&str; 3] = ["pub-0", "pub-1", "pub-2"];
+pub const GUARDED_FILTER: &str = "a/staff/#";
+/// Persistent sessions whose access is withdrawn and restored: by a rule, by the rule of a group, and by a token.
+pub const GUARDED_SESSIONS: [Subscriber; 3] = [
+    subscriber(GUARDED_HOST, "ruled", GUARDED_FILTER, 2),
+    Subscriber { source: Source::Connect, ..subscriber(GUARDED_HOST, "staff", GUARDED_FILTER, 2) },
+    subscriber(GUARDED_HOST, "bearer", GUARDED_FILTER, 1),
+];
+pub const GUARDED_HOST: &str = "access";
+/// Connects with the client IDs of these sessions.
+pub const INTRUDER: &str = "intruder";
+
 /// Publishes delayed messages below `l/` at QoS 2, with a persistent session.
 pub const DELAYING_PUBLISHER: &str = "pub-l";
 /// Counts them, at QoS 2. Disconnects only because of faults.
@@ -299,7 +312,8 @@ pub fn delay_s(number: u64) -> u64 {
 }
 
 /// The names of all publishers.
-const PUBLISHERS: [&[&str]; 12] = [
+const PUBLISHERS: [&[&str]; 13] = [
+    &GUARDED_PUBLISHERS,
     &TENANT_PUBLISHERS,
     &[DELAYING_PUBLISHER, STREAM_PUBLISHER, JOB_PUBLISHER, RETRIER, SITE_UPLINK, SETPOINT_PUBLISHER],
     &EDGES,
@@ -341,6 +355,7 @@ pub fn topic_of(publisher: &str) -> String {
         JOB_PUBLISHER => "j",
         RETRIER => "o",
         SITE_UPLINK | SETPOINT_PUBLISHER => "u",
+        p if GUARDED_PUBLISHERS.contains(&p) => "a/staff",
         p if EDGES.contains(&p) => "b",
         p if DIRECT_PUBLISHERS.contains(&p) => "c",
         p if SHARED_PUBLISHERS.contains(&p) => "s",

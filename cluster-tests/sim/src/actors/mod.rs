@@ -1,5 +1,6 @@
 //! The simulated clients and their common parts.
 
+mod access;
 mod api_callers;
 mod attendance;
 pub mod cast;
@@ -279,6 +280,12 @@ impl Cast {
             cast.share_host(sim, cast::SERVICE.host, tenants::clients(&mut stage));
             cast.sessions.extend(cast::TENANT_SESSIONS.into_iter().chain([cast::SERVICE]));
             cast.mortal += tenants::MORTAL;
+        }
+        if scenario.access {
+            let (actors, mortal) = access::clients(scenario, &mut stage);
+            cast.share_host(sim, cast::GUARDED_HOST, actors);
+            cast.sessions.extend(cast::GUARDED_SESSIONS);
+            cast.mortal += mortal;
         }
         if scenario.greedy.is_some() {
             let actors = greedy::clients(stage);

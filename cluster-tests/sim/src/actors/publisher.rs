@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::cast::{
-    self, DELAYING_PUBLISHER, EXPIRING_PUBLISHER, FLOODING_PUBLISHER, IDENTIFYING_PUBLISHERS, JOB_PUBLISHER,
-    MESSAGE_EXPIRY_S, RETAINING_PUBLISHER, delay_s, topic,
+    self, DELAYING_PUBLISHER, EXPIRING_PUBLISHER, FLOODING_PUBLISHER, GUARDED_PUBLISHERS,
+    IDENTIFYING_PUBLISHERS, JOB_PUBLISHER, MESSAGE_EXPIRY_S, RETAINING_PUBLISHER, delay_s, topic,
 };
 use super::{Phase, Stage};
 use crate::client::{Client, Parting};
@@ -33,7 +33,7 @@ pub fn publish(message: MessageId, qos: u8, id: u16, dup: bool) -> Publish {
     if message.publisher == DELAYING_PUBLISHER {
         topic = format!("$delayed/{}/{topic}", delay_s(message.number));
     }
-    let retain = message.publisher == RETAINING_PUBLISHER;
+    let retain = [RETAINING_PUBLISHER, GUARDED_PUBLISHERS[1]].contains(&message.publisher);
     let mut props = Props::default();
     if message.publisher == EXPIRING_PUBLISHER {
         props = props.with(prop::MESSAGE_EXPIRY_S, Prop::U32(MESSAGE_EXPIRY_S));
@@ -55,6 +55,39 @@ struct Sent {
     at_ms: u64,
     /// It had been sent on an earlier connection too.
     again: bool,
+}
+
+/// Publishes at QoS 0 in a clean session, and repeats nothing.
+pub async fn qos0(name: &'static str, mut stage: Stage) -> turmoil::Result {
+    stage.begin().await;
+    let mut next = 0;
+    while stage.phases.now() == Phase::Faults {
+        if let Some(mut client) =
+            Client::connect(name, stage.any_node(), &Options::v5(name), None, &stage).await
+        {
+            let how = publish_unacknowledged(name, &mut client, &mut stage, &mut next).await;
+            client.end(how).await;
+        }
+        stage.pause(20, 300).await;
+    }
+    stage.finish();
+    Ok(())
+}
+
+async fn publish_unacknowledged(
+    publisher: &'static str,
+    client: &mut Client,
+    stage: &mut Stage,
+    next: &mut u64,
+) -> io::Result<Parting> {
+    while stage.phases.now() == Phase::Faults {
+        let message = MessageId { publisher, number: *next };
+        *next += 1;
+        client.note(Event::Sending { message });
+        client.send(&mqtt::publish(Version::V5, &publish(message, 0, 0, false))).await?;
+        client.idle(Duration::from_millis(stage.rng.between(PACE_MS.0, PACE_MS.1))).await?;
+    }
+    Ok(Parting::Polite)
 }
 
 /// Publishes at QoS 1 in a clean session. Unacknowledged messages are sent again, in order, on the next connection.
@@ -107,6 +140,9 @@ async fn publish_window(
         }
         if open.len() < window && faults {
             let number = *next;
+            if GUARDED_PUBLISHERS.contains(&name) {
+                client.note(Event::Sending { message: message(number) });
+            }
             client.send(&packet(number)).await?;
             *next += 1;
             open.push_back(number);

@@ -2,6 +2,7 @@
 //! invariant's name and a colon.
 
 mod attempts;
+mod authorized;
 mod available;
 mod bounds;
 pub mod budgets;
@@ -123,6 +124,9 @@ impl Invariants {
             if sinks.is_ordered {
                 all.push(Box::new(key_order::KeyOrder::default()));
             }
+        }
+        if scenario.access {
+            all.push(Box::new(authorized::Authorized::default()));
         }
         if scenario.archive {
             all.push(Box::new(restorable::Restorable::default()));

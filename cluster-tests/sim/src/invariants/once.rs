@@ -9,23 +9,24 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::actors::cast::{DELAYED_SUBSCRIBER, QOS2_PUBLISHERS, TWO};
+use crate::actors::cast::{DELAYED_SUBSCRIBER, GUARDED_PUBLISHERS, QOS2_PUBLISHERS, TWO};
 use crate::history::{Entry, Event, MessageId};
 
 #[derive(Default)]
 pub struct Once {
-    got: BTreeMap<MessageId, u64>,
+    got: BTreeMap<(&'static str, MessageId), u64>,
 }
 
 impl Invariant for Once {
     fn see(&mut self, entry: &Entry) -> Option<String> {
-        let Event::Delivered { message, new: true, .. } = entry.event else { return None };
+        let Event::Delivered { message, qos, new: true, .. } = entry.event else { return None };
         let is_exactly_once = entry.client == DELAYED_SUBSCRIBER.client_id
+            || (message.publisher == GUARDED_PUBLISHERS[2] && qos == 2)
             || (entry.client == TWO.client_id && QOS2_PUBLISHERS.contains(&message.publisher));
         if !is_exactly_once {
             return None;
         }
-        let before_ms = self.got.insert(message, entry.at_ms)?;
+        let before_ms = self.got.insert((entry.client, message), entry.at_ms)?;
         Some(format!("once: {} got {message} at {before_ms} ms and again", entry.client))
     }
 }

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::actors::cast::{
-    DIRECT_PUBLISHERS, EXPIRING_PUBLISHER, FLOW, ONE, QOS1_PUBLISHERS, QOS2_PUBLISHERS, TWO, WATCHERS,
-    tenant_of,
+    DIRECT_PUBLISHERS, EXPIRING_PUBLISHER, FLOW, GUARDED_PUBLISHERS, GUARDED_SESSIONS, ONE, QOS1_PUBLISHERS,
+    QOS2_PUBLISHERS, TWO, WATCHERS, tenant_of,
 };
 use crate::history::{ConnId, Entry, Event, MessageId};
 
@@ -34,6 +34,7 @@ pub struct Order {
 fn place(entry: &Entry) -> Option<Place> {
     match entry.client {
         client if [ONE.client_id, TWO.client_id, FLOW.client_id].contains(&client) => Some((client, None)),
+        client if GUARDED_SESSIONS.iter().any(|session| session.client_id == client) => Some((client, None)),
         client if tenant_of(client).is_some() => Some((client, None)),
         client if WATCHERS.iter().any(|(name, _)| *name == client) => Some((client, Some(entry.conn))),
         _ => None,
@@ -54,7 +55,13 @@ impl Invariant for Order {
         else {
             return None;
         };
-        let all = [&QOS1_PUBLISHERS, &QOS2_PUBLISHERS, &DIRECT_PUBLISHERS, &[EXPIRING_PUBLISHER][..]];
+        let all: [&[&str]; 5] = [
+            &QOS1_PUBLISHERS,
+            &QOS2_PUBLISHERS,
+            &DIRECT_PUBLISHERS,
+            &[EXPIRING_PUBLISHER],
+            &GUARDED_PUBLISHERS[1..],
+        ];
         let repeats = all.iter().any(|publishers| publishers.contains(&message.publisher));
         if !repeats || !self.seen.entry(place).or_default().insert(message) {
             return None;
