@@ -259,6 +259,8 @@ pub enum Command {
     /// Replaces the limits of the [state credit](crate::StateCredit).
     Credit(crate::CreditLimits),
     Identity(crate::IdentityCommand),
+    /// [Closes](crate::Cluster::is_api_closed) the HTTP API, because a node's configuration has authentication.
+    CloseApi,
     Site(crate::SiteCommand),
 }
 

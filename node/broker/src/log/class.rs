@@ -81,6 +81,7 @@ impl Traits {
             | Command::OverShare(_)
             | Command::Archive(_)
             | Command::Identity(_)
+            | Command::CloseApi
             | Command::Flush { .. }
             | Command::Flushed { .. }
             | Command::Disconnecting { .. }

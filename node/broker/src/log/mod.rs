@@ -291,6 +291,14 @@ impl Log {
         self.change_as_node(Command::Identity(command)).await
     }
 
+    /// Closes the HTTP API of all nodes to callers without a key, for good.
+    ///
+    /// # Errors
+    /// The epoch has ended.
+    pub async fn close_api(&self) -> Result<(), ChangeFailed> {
+        self.change_as_node(Command::CloseApi).await
+    }
+
     async fn change_as_node(&self, command: Command) -> Result<(), ChangeFailed> {
         match self.submit_and_wait(Sponsor::Node, command).await?.outcome {
             Outcome::Ok => Ok(()),

@@ -37,6 +37,7 @@ impl Cluster {
             let normalized_before = self.normalizes_member_names();
             let numbered_by_element = self.numbers_rows_by_element();
             self.feature_level = level;
+            self.keep_api_closed();
             if !numbered_by_element && self.numbers_rows_by_element() {
                 self.begin_row_id_cutover();
             }
@@ -329,6 +330,11 @@ impl Cluster {
     /// instead of by number.
     #[inline]
     pub fn withholds_without_loss(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
+    /// The HTTP API stays [closed](Self::is_api_closed) once it was.
+    pub fn closes_api_for_good(&self) -> bool {
         self.feature_level >= V0_5
     }
 

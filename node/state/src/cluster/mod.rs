@@ -48,6 +48,8 @@ pub struct Cluster {
     pub(crate) identity: crate::ClusterIdentity,
     pub(crate) feature_level: u32,
     pub(crate) settings: Settings,
+    /// Never reset. See [`Self::is_api_closed`].
+    pub(crate) was_api_closed: bool,
     pub(crate) refused_runs: runs::RefusedRuns,
     pub(crate) row_id_cutover: row_ids::RowIdCutover,
     /// Here, so that a placeholder has it too: flows go on sending while a snapshot is loaded.

@@ -43,6 +43,9 @@ impl Command {
             Self::Settings(Change::AddApiKey { role: auth::Role::Reviewer, .. }) => {
                 Row { level: release::V0_4, ..self.row() }
             }
+            Self::Authorized { credential: crate::ApiCredential::Unprotected, .. } => {
+                Row { level: release::V0_5, ..self.row() }
+            }
             _ => self.row(),
         }
     }

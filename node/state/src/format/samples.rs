@@ -533,3 +533,17 @@ pub(super) fn samples_since_0_4() -> Samples {
         ("FlushOfClient", Command::Flush { node: 1, client: Some("c".into()) }),
     ]
 }
+
+/// What release 0.4 does not understand.
+pub(super) fn samples_since_0_5() -> Samples {
+    vec![
+        ("CloseApi", Command::CloseApi),
+        (
+            "AuthorizedWhileUnprotected",
+            Command::Authorized {
+                credential: ApiCredential::Unprotected,
+                command: Box::new(Command::Farewell),
+            },
+        ),
+    ]
+}

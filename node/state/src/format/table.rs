@@ -159,6 +159,7 @@ commands! {
     [51] since V0_2: Usage(report);
     [52] since V0_2: Births(batch);
     [53] since V0_3: Authorized { credential, command as nested };
+    [67] since V0_5: CloseApi {};
     [54] since V0_3: Spill { clients };
     [55] since V0_3: Disconnecting { client, incarnation, discards_will, expiry_s };
     [56] since V0_3: Archive(command);
@@ -218,6 +219,7 @@ fields! {
         24 => refused_runs since V0_4,
         25 => apply_locks since V0_4,
         26 => removed_users since V0_5,
+        28 => was_api_closed since V0_5,
     }
     GroupCursor {}
     History {}

@@ -5,12 +5,16 @@ use std::collections::BTreeSet;
 use util::fixture::{self, Item, pinned};
 
 use super::fields::FieldError;
-use super::samples::{samples, samples_since_0_3, samples_since_0_4};
+use super::samples::{samples, samples_since_0_3, samples_since_0_4, samples_since_0_5};
 use super::v1;
 use crate::{Command, PackError, release};
 
 fn sample(name: &str) -> Command {
-    let mut all = samples().into_iter().chain(samples_since_0_3()).chain(samples_since_0_4());
+    let mut all = samples()
+        .into_iter()
+        .chain(samples_since_0_3())
+        .chain(samples_since_0_4())
+        .chain(samples_since_0_5());
     all.find(|(other, _)| *other == name).expect("a sample").1
 }
 
@@ -18,7 +22,8 @@ fn encoded_samples(level: u32) -> Vec<Item> {
     let encode = |(name, command): (&str, Command)| (name.to_owned(), command.encode_for(level).expect(name));
     let newer = samples_since_0_3().into_iter().filter(|_| level >= release::V0_3);
     let newest = samples_since_0_4().into_iter().filter(|_| level >= release::V0_4);
-    samples().into_iter().chain(newer).chain(newest).map(encode).collect()
+    let current = samples_since_0_5().into_iter().filter(|_| level >= release::V0_5);
+    samples().into_iter().chain(newer).chain(newest).chain(current).map(encode).collect()
 }
 
 fn take_whole(mut bytes: &[u8]) -> Result<Command, PackError> {
@@ -89,6 +94,8 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("ApplyLock", release::V0_3, release::V0_4),
         ("ReviewerKey", release::V0_3, release::V0_4),
         ("FlushOfClient", release::V0_3, release::V0_4),
+        ("CloseApi", release::V0_4, release::V0_5),
+        ("AuthorizedWhileUnprotected", release::V0_4, release::V0_5),
     ] {
         let command = sample(name);
         assert_eq!(command.encode_for(level).map_err(|error| error.needed), Err(needed), "{name}");

@@ -157,6 +157,7 @@ impl State {
             | Command::Rebalance(_)
             | Command::Archive(_)
             | Command::Identity(_)
+            | Command::CloseApi
             | Command::RouteRemove { .. }
             | Command::Unsubscribe { .. }
             | Command::UnsubscribeClient { .. }

@@ -87,6 +87,7 @@ impl State {
             feature_level: _,
             row_id_cutover: _,
             refused_runs: _,
+            was_api_closed: _,
         } = cluster;
         let of_clients = [
             Holding::new(sessions.persistent(), "persistent session"),

@@ -276,6 +276,7 @@ impl State {
                 }
             }
             Command::Settings(change) => return self.change_settings(change, cx),
+            Command::CloseApi => cluster.close_api(),
             Command::Authorized { credential, .. } if !cluster.accepts(credential) => {
                 return Outcome::Unchanged(Unchanged::Revoked);
             }
@@ -426,6 +427,7 @@ impl State {
             Ok(changed) => changed,
             Err(why) => return Outcome::Unchanged(why),
         };
+        cluster.keep_api_closed();
         if let Some(Change::SetTenant { .. } | Change::SetUserQuotas { .. }) = changed {
             cluster.settings.groups.retry_starved();
         }

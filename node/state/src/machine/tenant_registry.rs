@@ -116,6 +116,7 @@ impl State {
             row_id_cutover: _,
             // Opaque IDs, which are not used again.
             refused_runs: _,
+            was_api_closed: _,
         } = cluster;
         let is_own = |key: QuotaKey<'_>| key.tenant_name() == Some(tenant.name());
 

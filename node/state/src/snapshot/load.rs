@@ -159,6 +159,7 @@ impl Loader {
             starved_users,
             removed_users,
             identity,
+            was_api_closed,
             apply_locks,
         } = globals;
         let epoch_ids =
@@ -181,6 +182,7 @@ impl Loader {
         cluster.settings.tenants.retired = retired_tenants;
         cluster.archive = archive;
         cluster.identity = identity;
+        cluster.was_api_closed = was_api_closed;
         cluster.credit = credit;
         cluster.settings.apply_locks = apply_locks;
         cluster.settings.groups.starved = starved_users;

@@ -88,6 +88,53 @@ fn a_change_needs_its_key_to_be_valid_when_it_is_applied() {
 }
 
 #[test]
+fn the_api_stays_closed_after_the_removal_of_what_closed_it() {
+    let tenant: mqtt::Tenant = "acme".parse().expect("a name");
+    let set_rules = |rules: &[&str]| {
+        let rules = auth::Rules(rules.iter().map(|rule| rule.parse().expect("a rule")).collect());
+        Command::Settings(Change::SetRules { rules, expected: None })
+    };
+    let keyless = |rig: &mut Rig| {
+        rig.run(
+            1,
+            authorized(&ApiCredential::Unprotected, Command::Settings(ban(Banned::Client("c".into())))),
+        )
+    };
+    let cases = [
+        (add_key("ci", "secret", None), Command::Settings(Change::RemoveApiKey { name: "ci".into() })),
+        (
+            Command::Settings(Change::SetUser { name: "ann".into(), user: user().0 }),
+            Command::Settings(Change::RemoveUser { name: "ann".into(), keeps_sessions: false }),
+        ),
+        (set_rules(&["deny any a"]), set_rules(&[])),
+        (
+            Command::Settings(Change::SetTenant { tenant: tenant.clone(), config: TenantConfig::default() }),
+            Command::Settings(Change::RemoveTenant { tenant, at_ms: 1 }),
+        ),
+    ];
+    for (add, remove) in cases {
+        for level in [release::V0_4, FEATURE_LEVEL] {
+            let mut rig = Rig::at(level).with_nodes(1);
+            assert!(!rig.state.cluster().is_api_closed());
+            assert_eq!(rig.run(1, add.clone()), Outcome::Ok);
+            assert!(rig.state.cluster().is_api_closed(), "{add:?}");
+            rig.raise(FEATURE_LEVEL);
+            assert_eq!(rig.run(1, remove.clone()), Outcome::Ok);
+            assert_eq!(keyless(&mut rig), REVOKED, "{remove:?}");
+
+            let mut snapshot = Vec::new();
+            rig.state.freeze().write(&mut snapshot).expect("writing to memory");
+            let loaded = State::read(&mut &*snapshot, Arc::default()).expect("a valid snapshot");
+            assert!(loaded.cluster().is_api_closed(), "{remove:?}");
+        }
+    }
+    let mut rig = Rig::new(1);
+    assert_eq!(keyless(&mut rig), Outcome::Ok);
+    rig.run(1, Command::CloseApi);
+    assert_eq!(keyless(&mut rig), REVOKED);
+}
+
+#[test]
 fn a_change_needs_its_token_to_be_newer_than_the_removal_of_its_tenant() {
     let tenant: mqtt::Tenant = "acme".parse().expect("a name");
     let add = Change::SetTenant { tenant: tenant.clone(), config: TenantConfig::default() };

@@ -45,8 +45,7 @@ pub struct Ban {
     pub until_ms: Option<u64>,
 }
 
-/// An API key. An expired one stays until it is removed, or a new key needs its slot: without any key, the API is open to
-/// programs on this machine, and an expiry must not open it.
+/// An API key. An expired one stays until it is removed, or a new key needs its slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
     pub role: Role,

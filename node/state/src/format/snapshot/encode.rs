@@ -169,6 +169,7 @@ impl Parts {
             archive: cluster.archive.clone(),
             identity: cluster.identity.clone(),
             credit: cluster.credit,
+            was_api_closed: cluster.was_api_closed,
             apply_locks: cluster.settings.apply_locks.clone(),
             starved_users: cluster.settings.groups.starved.clone(),
             removed_users: cluster.settings.removed_users.clone(),

@@ -235,6 +235,8 @@ pub(crate) struct Globals {
     #[serde(skip)]
     pub identity: crate::ClusterIdentity,
     #[serde(skip)]
+    pub was_api_closed: bool,
+    #[serde(skip)]
     pub apply_locks: crate::cluster::settings::apply_locks::ApplyLocks,
 }
 
