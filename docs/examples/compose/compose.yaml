@@ -22,6 +22,7 @@ x-environment: &environment
   ROOKERY__CLUSTER__JOIN_SECRET: ${JOIN_SECRET:?set it in .env to the output of openssl rand -hex 32}
   # For the dashboard. Requests from outside the container need an API key.
   ROOKERY__API__BIND: 0.0.0.0:18083
+  ROOKERY__API__ALLOW_PLAINTEXT: "true"
 
 # Ports are published on loopback only, because none of these listeners uses TLS.
 services:

@@ -73,5 +73,8 @@ pub fn plan(paths: &[PathBuf], options: &Options) -> Plan {
         (None, Some(_)) => emqx::import(&of_emqx, options, &mut plan),
         (None, None) => {}
     }
+    if let Some(path) = paths.first() {
+        plan.keep_plaintext_logins(&Location::of(path));
+    }
     plan
 }

@@ -1,6 +1,7 @@
 //! The result of reading another broker's files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use auth::{PasswordHash, Rule, prepare};
@@ -79,6 +80,23 @@ impl Plan {
             entry.as_table_mut().expect("no section is named like a key")
         });
         table.insert(name.to_owned(), value.into());
+    }
+
+    /// A node refuses to take passwords on a public listener without TLS, unless its configuration says so.
+    pub(crate) fn keep_plaintext_logins(&mut self, at: &Location) {
+        fn is_public(listener: &toml::Value) -> bool {
+            let bind = listener.get("bind").and_then(|bind| bind.as_str()?.parse::<SocketAddr>().ok());
+            bind.is_some_and(|bind| !bind.ip().is_loopback())
+                || listener.as_table().is_some_and(|named| named.values().any(is_public))
+        }
+        let get = |section: &str, key: &str| self.config.get(section)?.get(key);
+        let is_exposed = ["tcp", "ws"].into_iter().filter_map(|kind| get("listeners", kind)).any(is_public);
+        if is_exposed && get("auth", "required").is_some() {
+            self.set("auth.allow_plaintext", true);
+            let what = "clients send their passwords to a listener without TLS, so the configuration has \
+                        auth.allow_plaintext = true: remove it once they use TLS";
+            self.notes.note(at, what);
+        }
     }
 
     /// mosquitto and EMQX authorize a will only when it is due.

@@ -290,13 +290,6 @@ async fn bind(config: &Config, loops: usize, ticket_keys: &Arc<TicketKeys>) -> R
         Some(files) => Some(load(files, Kind::WebSocket).await?),
         None => None,
     };
-    if api_tls.is_none() && !config.api.bind.ip().to_canonical().is_loopback() {
-        warn!(
-            address = %config.api.bind,
-            "api.bind is reachable from other machines, and API keys are sent unencrypted: set \
-             api.cert_file and api.key_file"
-        );
-    }
     let peer = tcp(config.cluster.bind, "cluster.bind").await?;
     Ok(Listeners { mqtt, api: ApiListener { tcp: api, tls: api_tls }, peer })
 }

@@ -19,7 +19,7 @@ const PER_NODE_KEYS: [(&str, &str); 7] = [
 ];
 
 /// The settings of one node, in the form of `--set`. MQTT listens on `host`, everything else on loopback. If others
-/// can reach `host`, anyone may connect, unless the user's settings say who may log in.
+/// can reach `host`, anyone may connect without TLS, unless the user's settings say who may log in.
 pub fn of_node(ports: &Ports, data_dir: &Path, host: IpAddr, wished: &Effective) -> Vec<String> {
     let Ports { name, mqtt, ws, api, peer } = ports;
     let mut settings = vec![
@@ -33,6 +33,9 @@ pub fn of_node(ports: &Ports, data_dir: &Path, host: IpAddr, wished: &Effective)
     ];
     if !host.is_loopback() && !is_said(wished, "auth.allow_anonymous") && !wished.config().auth.required {
         settings.push("auth.allow_anonymous=true".to_owned());
+    }
+    if !host.is_loopback() && !is_said(wished, "auth.allow_plaintext") {
+        settings.push("auth.allow_plaintext=true".to_owned());
     }
     settings
 }
@@ -132,7 +135,7 @@ mod tests {
             for wish in ["auth.allow_anonymous=false", "auth.required=true"] {
                 let wished = read(&[], &[wish.to_owned()]);
                 let settings = of_node(&ports, Path::new("/data"), host, &wished);
-                assert!(!settings.iter().any(|setting| setting.starts_with("auth.")), "{settings:?}");
+                assert!(!settings.iter().any(|setting| setting.contains("anonymous")), "{settings:?}");
             }
         }
     }

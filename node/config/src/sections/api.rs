@@ -32,6 +32,9 @@ section! {
         cert_file: Option<PathBuf> = None;
         /// Unencrypted PEM private key for cert_file.
         key_file: Option<PathBuf> = None;
+        /// Allow a non-loopback bind without TLS, for example because a proxy terminates TLS. API keys are
+        /// then readable on the network between the node and its callers.
+        allow_plaintext: bool = false;
     }
 }
 

@@ -15,6 +15,10 @@ section! {
         /// not need this setting.
         #[applies(Reload)]
         allow_anonymous: bool = false;
+        /// Allow non-loopback listeners without TLS although clients log in with passwords or tokens, for
+        /// example because a load balancer terminates TLS. These are then readable on that network.
+        #[applies(Reload)]
+        allow_plaintext: bool = false;
         /// Reject all unauthenticated clients, including on loopback listeners, regardless of other settings.
         #[applies(NewConnections)]
         required: bool = false;

@@ -62,6 +62,7 @@ pub fn check_config_except_files_in(effective: &Effective, absent: &[PathBuf]) -
 
 fn check(config: &Config, problems: &mut Vec<Problem>) {
     check_exposure(config, problems);
+    check_encryption(config, problems);
     check_api(config, problems);
     check_users(config, problems);
     check_authenticators(config, problems);
@@ -184,7 +185,41 @@ fn check_exposure(config: &Config, problems: &mut Vec<Problem>) {
     }
 }
 
-/// The administrator's socket and token, and single sign-on, must be usable.
+/// Keys and passwords must not cross a network unencrypted, unless the configuration says so.
+fn check_encryption(config: &Config, problems: &mut Vec<Problem>) {
+    let is_public = |bind: SocketAddr| !bind.ip().to_canonical().is_loopback();
+    let (api, auth) = (&config.api, &config.auth);
+    if is_public(api.bind) && api.tls_files().is_none() && !api.allow_plaintext {
+        let what = format!(
+            "{} can be reached from other machines, and API keys would be sent to it unencrypted. Either set \
+             api.cert_file and api.key_file, or set api.allow_plaintext = true if a proxy terminates TLS",
+            api.bind
+        );
+        problems.push(Problem::new(Location::Key("api.bind"), what));
+    }
+    // SCRAM and certificates send no secret. The default chain has `users`, also where nobody logs in.
+    let takes_secrets = auth.chain.iter().any(|method| match method {
+        AuthMethod::Certificate => false,
+        AuthMethod::Users => auth.required,
+        AuthMethod::Jwt | AuthMethod::Http | AuthMethod::Database => true,
+    });
+    if !takes_secrets || auth.allow_plaintext {
+        return;
+    }
+    for (bind, listener) in config.listeners.enabled() {
+        if is_public(bind) && listener.tls.is_none() {
+            let encrypted = if listener.kind == Kind::Tcp { "listeners.tls" } else { "listeners.wss" };
+            let what = format!(
+                "{bind} can be reached from other machines, and passwords would be sent to it unencrypted. Either \
+                 use {encrypted} instead and set this key to \"\", or set auth.allow_plaintext = true if a proxy \
+                 terminates TLS or the network is trusted"
+            );
+            problems.push(Problem::new(Location::KeyOf { section: listener.section, key: "bind" }, what));
+        }
+    }
+}
+
+/// The administrator's socket, the tokens and single sign-on, must be usable.
 fn check_api(config: &Config, problems: &mut Vec<Problem>) {
     let socket = config.api_socket();
     if std::os::unix::net::SocketAddr::from_pathname(&socket).is_err() {

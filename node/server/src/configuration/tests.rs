@@ -194,7 +194,6 @@ fn a_bind_beyond_loopback_without_authentication_names_the_fixes() {
     load("", &[], &["listeners.tcp.bind=0.0.0.0:1883", "auth.allow_anonymous=true"]).expect("set explicitly");
     load("", &[], &["listeners.tcp.bind=[::1]:1883"]).expect("loopback");
     load("", &[], &["listeners.tcp.bind=[::ffff:127.0.0.1]:1883"]).expect("loopback");
-    load("", &[], &["api.bind=0.0.0.0:1"]).expect("the API takes a key");
     load("", &[], &["cluster.bind=192.0.2.1:1"]).expect("peers prove that they know the secret");
 }
 
@@ -235,11 +234,36 @@ fn short_election_timeouts_have_more_heartbeats() {
 fn with_required_authentication_any_address_is_allowed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let users = format!("auth.scram_users_file={}", file.path().display());
-    let loaded = load("", &[], &["listeners.tcp.bind=0.0.0.0:1883", "auth.required=true", &users]);
+    let loaded =
+        load("", &[], &["listeners.tcp.bind=0.0.0.0:1883", "auth.required=true", "auth.chain=[]", &users]);
     loaded.expect("all clients authenticate");
     let open = load("", &[], &["listeners.ws.bind=0.0.0.0:8083", &users]).expect_err("refused").to_string();
     assert!(open.contains("auth.required = true"), "{open}");
-    load("", &[], &["listeners.tcp.bind=0.0.0.0:1883", "auth.required=true"]).expect("users can be added");
+}
+
+#[test]
+fn keys_and_passwords_need_tls_beyond_loopback() {
+    const REQUIRED: &str = "auth.required = true";
+    const CALLBACK: &str =
+        "[auth]\nallow_anonymous = true\nchain = ['http']\nhttp.url = 'http://127.0.0.1:1/'";
+    let (_dir, certificate) = certificate();
+    for (auth, section, encrypted, exception) in [
+        ("", "api", "api", "api.allow_plaintext"),
+        (REQUIRED, "listeners.tcp", "listeners.tls", "auth.allow_plaintext"),
+        (REQUIRED, "listeners.ws.named", "listeners.wss", "auth.allow_plaintext"),
+        (CALLBACK, "listeners.tcp", "listeners.tls", "auth.allow_plaintext"),
+    ] {
+        let file = |section: &str, host: &str| format!("{auth}\n[{section}]\nbind = '{host}:1'\n");
+        for host in ["0.0.0.0", "[::]", "192.0.2.1"] {
+            let text = from_file(&file(section, host)).expect_err("refused").to_string();
+            let parts = [&format!("{section}.bind: "), "unencrypted", encrypted, exception];
+            assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+            load(&file(section, host), &[], &[&format!("{exception}=true")]).expect("set explicitly");
+            from_file(&(file(encrypted, host) + &certificate)).expect("encrypted");
+        }
+        from_file(&file(section, "127.0.0.1")).expect("loopback");
+    }
+    load("", &[], &["api.bind=0.0.0.0:1", "auth.allow_plaintext=true"]).expect_err("only for MQTT");
 }
 
 #[test]
