@@ -1,15 +1,19 @@
-//! A minimal HTTP client for the tests.
+//! A minimal HTTP client for the tests. Like the CLI, it falls back to a node's Unix socket if the API requires a key and
+//! none exists.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use serde_json::Value;
 
 /// Above the 5 s for which a node without a lease waits before it refuses a request.
-const TIMEOUT: Duration = Duration::from_secs(7);
+pub const TIMEOUT: Duration = Duration::from_secs(7);
 /// Nodes hash passwords at a low priority, so the nodes of other tests can starve them for seconds.
 const HASHING_TIMEOUT: Duration = Duration::from_secs(30);
+/// How the metrics for a caller without a key begin.
+const NAMES_OMITTED: &str = "# Series with names are omitted";
 
 /// Status and body of a GET.
 pub fn get(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
@@ -50,7 +54,50 @@ pub fn json(response: io::Result<(u16, String)>) -> Value {
 
 /// Status and body of a request. `body` is JSON or empty.
 pub fn request(method: &str, address: SocketAddr, path: &str, body: &str) -> io::Result<(u16, String)> {
+    let (status, text) = request_without_key(method, address, path, body)?;
+    let needs_key = status == 401 || text.starts_with(NAMES_OMITTED);
+    if needs_key && let Some(socket) = send_to_socket(method, address, path, body, timeout(body))? {
+        return read_response(socket);
+    }
+    Ok((status, text))
+}
+
+/// Like [`request`], as any other program on the node's machine: without the socket.
+pub fn request_without_key(
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    body: &str,
+) -> io::Result<(u16, String)> {
     read_response(send(method, address, path, body)?)
+}
+
+/// Like [`get`], but returns the connection, on which each read times out after `timeout`.
+pub fn open(address: SocketAddr, path: &str, timeout: Duration) -> io::Result<Box<dyn Read + Send>> {
+    if let Some(socket) = send_to_socket("GET", address, path, "", timeout)? {
+        return Ok(Box::new(socket));
+    }
+    let tcp = send("GET", address, path, "")?;
+    tcp.set_read_timeout(Some(timeout))?;
+    Ok(Box::new(tcp))
+}
+
+/// `None`: the node names no socket.
+fn send_to_socket(
+    method: &str,
+    address: SocketAddr,
+    path: &str,
+    body: &str,
+    timeout: Duration,
+) -> io::Result<Option<UnixStream>> {
+    let (_, me) = request_without_key("GET", address, "/api/v1/me", "")?;
+    let me: Value = serde_json::from_str(&me).unwrap_or_default();
+    let Some(socket) = me["socket"]["path"].as_str() else { return Ok(None) };
+    let mut socket = UnixStream::connect(socket)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
+    socket.write_all(encode("", method, address, path, body).as_bytes())?;
+    Ok(Some(socket))
 }
 
 /// Like [`request`], with an API key.
@@ -70,8 +117,8 @@ pub fn request_with_key(
     )?)
 }
 
-fn read_response(tcp: TcpStream) -> io::Result<(u16, String)> {
-    let response = io::read_to_string(tcp)?;
+fn read_response(connection: impl Read) -> io::Result<(u16, String)> {
+    let response = io::read_to_string(connection)?;
     let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
     let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
     status.zip(body).ok_or_else(|| io::Error::other(format!("not HTTP: {response:?}")))
@@ -91,18 +138,24 @@ pub fn send_with_headers(
     body: &str,
 ) -> io::Result<TcpStream> {
     let mut tcp = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    tcp.set_read_timeout(Some(if body.contains(r#""password""#) { HASHING_TIMEOUT } else { TIMEOUT }))?;
+    tcp.set_read_timeout(Some(timeout(body)))?;
     tcp.set_write_timeout(Some(TIMEOUT))?;
+    tcp.write_all(encode(headers, method, address, path, body).as_bytes())?;
+    Ok(tcp)
+}
+
+fn timeout(body: &str) -> Duration {
+    if body.contains(r#""password""#) { HASHING_TIMEOUT } else { TIMEOUT }
+}
+
+fn encode(headers: &str, method: &str, address: SocketAddr, path: &str, body: &str) -> String {
     // HTTP/1.0: no chunks, the body ends with the connection.
     let content = if body.is_empty() {
         String::new()
     } else {
         format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len())
     };
-    tcp.write_all(
-        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{headers}{content}\r\n{body}").as_bytes(),
-    )?;
-    Ok(tcp)
+    format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{headers}{content}\r\n{body}")
 }
 
 /// The sum of all samples of a metric in a Prometheus exposition; `None` without samples. `wanted` is its name,

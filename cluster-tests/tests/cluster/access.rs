@@ -92,7 +92,7 @@ fn passwords_over_every_transport_and_version() {
     }
     assert!(!log.contains("horse"), "a password in the log");
     assert!(
-        log.contains("event=\"user_set\"") && log.contains("by=\"api from 127.0.0.1"),
+        log.contains("event=\"user_set\"") && log.contains("by=\"socket, user id"),
         "no audit line with the caller"
     );
     let listed = done(&run_json(api, &["users", "ls"], ""));

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
-use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, binary};
+use cluster_tests::cluster::{AGREE_TIMEOUT, Cluster, CommandOutput, binary, cli};
 use cluster_tests::tls::{self, Authority};
 use cluster_tests::{http, wait};
 use serde_json::Value;
@@ -34,6 +34,73 @@ fn code(address: &str, key: &str, args: &[&str]) -> Option<i32> {
 /// The node's socket as a value for `--api`.
 fn socket(cluster: &mut Cluster, i: usize) -> String {
     format!("unix:{}", cluster.node(i).data_dir().join("api.sock").display())
+}
+
+/// The status of a request by a local program without a key.
+fn keyless_status(cluster: &Cluster, i: usize, path: &str) -> u16 {
+    http::request_without_key("GET", cluster.api(i), path, "").expect("a response").0
+}
+
+/// Local programs need a key, and the CLI uses the socket.
+#[track_caller]
+fn assert_closed(cluster: &Cluster, i: usize) {
+    let (status, refusal) =
+        http::request_without_key("GET", cluster.api(i), "/api/v1/cluster", "").expect("a response");
+    assert!(status == 401 && refusal.contains("rookery apikey add"), "{status} {refusal}");
+    assert_eq!(code(&cluster.api(i).to_string(), "", &["users", "ls"]), Some(0));
+}
+
+#[test]
+fn removing_the_last_user_does_not_reopen_the_api() {
+    let mut cluster = Cluster::start(2);
+    let api = cluster.api(1);
+    assert_eq!(keyless_status(&cluster, 1, "/api/v1/users"), 200);
+    for (args, input) in [
+        (&["users", "add", "ann", "--password-file", "-"][..], "a-passphrase"),
+        (&["users", "rm", "ann"], ""),
+    ] {
+        let said = cli::run_json(api, args, input);
+        assert_eq!(said.code, Some(0), "{said:?}");
+        assert_closed(&cluster, 1);
+    }
+    let backup = cluster.path().join("backup").display().to_string();
+    assert_eq!(code(&api.to_string(), "", &["backup", &backup]), Some(0));
+
+    cluster.stop_all();
+    cluster.start_all();
+    assert_closed(&cluster, 2);
+
+    let restored = cluster.spawn_another();
+    assert_eq!(cli::cluster(cluster.api(restored), &["init", "--restore", &backup]).code, Some(0));
+    cluster.node(restored).wait_ready();
+    assert_closed(&cluster, restored);
+}
+
+#[test]
+fn a_node_without_a_quorum_does_not_reopen_the_api_after_a_crash() {
+    let mut cluster = Cluster::start(3);
+    http::json(http::put(cluster.api(1), "/api/v1/tenants/acme", "{}"));
+    (1..=3).for_each(|i| cluster.kill9(i));
+    cluster.node(1).spawn();
+    cluster.node(1).wait_live();
+    assert_eq!(keyless_status(&cluster, 1, "/api/v1/events"), 401);
+}
+
+#[test]
+fn required_logins_on_one_node_close_the_api_of_all_for_good() {
+    let mut cluster = Cluster::start(2);
+    let restart_with = |cluster: &mut Cluster, required: &str| {
+        cluster.stop_all();
+        cluster.node(2).set_variable("ROOKERY__AUTH__REQUIRED", required);
+        cluster.start_all();
+    };
+    restart_with(&mut cluster, "true");
+    assert_closed(&cluster, 2);
+    wait::eventually("the other node to close its API", AGREE_TIMEOUT, || {
+        (keyless_status(&cluster, 1, "/api/v1/users") == 401).then_some(())
+    });
+    restart_with(&mut cluster, "false");
+    assert_closed(&cluster, 2);
 }
 
 #[test]
@@ -136,7 +203,7 @@ fn a_key_works_on_all_nodes_until_it_is_revoked_or_expires() {
     cluster.restart(1);
     assert_eq!(code(&nodes[0], "", &["clients", "ls"]), Some(7));
     assert_eq!(code(&sockets[0], "", &["apikey", "rm", "brief"]), Some(0));
-    assert_eq!(code(&nodes[0], "", &["clients", "ls"]), Some(0), "without keys, the API is open again");
+    assert_closed(&cluster, 1);
     for i in [1, 2] {
         assert!(![&operator, &brief].iter().any(|secret| cluster.node(i).log().contains(*secret)));
     }
@@ -186,7 +253,7 @@ fn a_rotated_token_replaces_the_old_one_and_an_invalid_one_does_not() {
     let api = cluster.api(1);
     let exit_code = |token: &std::path::Path| {
         let args = ["users", "ls", "--api-token-file", token.to_str().expect("a path")];
-        cluster_tests::cluster::cli::run_json(api, &args, "").code
+        cli::run_json(api, &args, "").code
     };
     let mut logs = |text: &str| {
         wait::eventually(text, AGREE_TIMEOUT, || cluster.node(1).log().contains(text).then_some(()));

@@ -17,9 +17,8 @@ const DEATH_SEEN: Duration = Duration::from_secs(3);
 
 /// The events of `GET /api/v1/live`.
 fn watch(api: SocketAddr) -> impl Iterator<Item = Value> {
-    let tcp = http::send("GET", api, "/api/v1/live", "").expect("sent");
-    tcp.set_read_timeout(Some(SEEN)).expect("a time-out");
-    let lines = BufReader::new(tcp).lines().map(|line| line.expect("the stream goes on"));
+    let events = http::open(api, "/api/v1/live", SEEN).expect("sent");
+    let lines = BufReader::new(events).lines().map(|line| line.expect("the stream goes on"));
     lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).expect("JSON")))
 }
 

@@ -11,9 +11,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use broker::audit::Actor;
 use mqtt::Tenant;
+use server::Node;
 use state::ApiCredential;
 
-use super::token::AdminToken;
+use super::guard::Mode;
+use super::token::StaticToken;
 
 /// How a request arrived. Every request has it as an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,11 +44,13 @@ pub(super) enum Admission {
     Unauthenticated,
     /// It came through the node's Unix socket.
     Socket,
-    /// It is a program on the node's machine, and there is no key or token.
-    Open,
+    /// It is a program on the node's machine, and there is nothing to protect.
+    Open(Mode),
+    /// It asks for metrics, with the token for that.
+    Scraper,
     /// It has the administrator's token.
     Token {
-        token: Arc<AdminToken>,
+        token: Arc<StaticToken>,
         secret: SecretHash,
     },
     /// It has a token of the OpenID provider.
@@ -63,8 +67,8 @@ pub(super) enum Admission {
 impl Admission {
     pub fn role(&self) -> Option<Role> {
         match self {
-            Self::Unauthenticated => None,
-            Self::Socket | Self::Open | Self::Token { .. } => Some(Role::Admin),
+            Self::Unauthenticated | Self::Scraper => None,
+            Self::Socket | Self::Open(_) | Self::Token { .. } => Some(Role::Admin),
             Self::Identity(identity) => Some(identity.role),
             Self::Key { role, .. } => Some(*role),
         }
@@ -80,9 +84,12 @@ impl Admission {
     /// The scope as it was given: local to the key's tenant, if it has one.
     pub fn local_scope(&self) -> Option<&TopicScope> {
         match self {
-            Self::Unauthenticated | Self::Socket | Self::Open | Self::Token { .. } | Self::Identity(_) => {
-                None
-            }
+            Self::Unauthenticated
+            | Self::Scraper
+            | Self::Socket
+            | Self::Open(_)
+            | Self::Token { .. }
+            | Self::Identity(_) => None,
             Self::Key { scope, .. } => scope.as_ref(),
         }
     }
@@ -90,7 +97,7 @@ impl Admission {
     /// The tenant to which the caller is limited. [`confine`](crate::tenancy::confine) enforces it.
     pub fn tenant(&self) -> Option<&Tenant> {
         match self {
-            Self::Unauthenticated | Self::Socket | Self::Open | Self::Token { .. } => None,
+            Self::Unauthenticated | Self::Scraper | Self::Socket | Self::Open(_) | Self::Token { .. } => None,
             Self::Identity(identity) => identity.tenant.as_ref(),
             Self::Key { tenant, .. } => tenant.as_ref(),
         }
@@ -102,14 +109,14 @@ impl Admission {
     }
 
     /// What `apply` checks again. `None`: the state has no part in this admission.
-    pub fn credential(&self) -> Option<ApiCredential> {
+    pub fn credential(&self, node: &Node) -> Option<ApiCredential> {
         match self {
-            Self::Unauthenticated | Self::Socket | Self::Token { .. } => None,
+            Self::Unauthenticated | Self::Scraper | Self::Socket | Self::Token { .. } => None,
             Self::Identity(identity) => {
                 let tenant = identity.tenant.as_ref()?.name().into();
                 Some(ApiCredential::TenantToken { tenant, issued_at_ms: identity.issued_at_ms })
             }
-            Self::Open => Some(ApiCredential::NoKeys),
+            Self::Open(mode) => Some(mode.credential(node)),
             Self::Key { name, secret, .. } => {
                 Some(ApiCredential::Key { name: name.as_str().into(), revision: secret.revision() })
             }
@@ -119,7 +126,7 @@ impl Admission {
     /// The name of the key or token that the caller has shown.
     pub fn key(&self) -> Option<&str> {
         match self {
-            Self::Unauthenticated | Self::Socket | Self::Open | Self::Identity(_) => None,
+            Self::Unauthenticated | Self::Scraper | Self::Socket | Self::Open(_) | Self::Identity(_) => None,
             Self::Token { .. } => Some("api.token"),
             Self::Key { name, .. } => Some(name),
         }

@@ -1,7 +1,8 @@
 //! Decides who may use the API: anyone who can open the node's socket; callers with a key or a token of the OpenID
-//! provider, as far as their role allows; programs on this machine, until a key, a token or single sign-on exists. Web
+//! provider, as far as their role allows; programs on this machine, until there is something to protect. Web
 //! pages are refused, but for those of the cluster's members.
 
+pub(crate) mod keyless;
 mod sso;
 
 use std::net::{IpAddr, SocketAddr};
@@ -23,21 +24,27 @@ use parking_lot::Mutex;
 use server::Node;
 use util::env;
 
+pub use self::keyless::Mode;
 use super::ErrorKind;
 use super::caller::{Admission, Caller, Credentials, Via};
 use super::error::ApiError;
 use super::fence::{self, Consistency};
 use super::members::member_of;
-use super::token::{AdminToken, TOKEN_NAME};
+use super::token::{StaticToken, TOKEN_NAME};
 use super::{floor, loading, mqtt, origin, page, review, routes};
 
 const METRICS: &str = "/metrics";
 const API: &str = "/api/v1/";
 /// Tells callers who they are, also unauthenticated ones.
 const ME: &str = "/api/v1/me";
+const KEY_REQUIRED: &str = "an API key is required: send `Authorization: Bearer KEY`, or use --api-token-file or \
+     ROOKERY_API_TOKEN with the CLI. To create one, run `rookery apikey add NAME --role admin` on a node's machine, as \
+     root or the node's user; there, --api unix:PATH (the path of api.socket) needs no key";
 const WRONG_KEY: &str = "the API key is invalid, expired or revoked";
 /// How long a node that has just started may take to apply what was committed while it was down.
 const CATCH_UP: Duration = Duration::from_secs(3);
+/// The same for reads without a key. Those that diagnose a node without a quorum wait this long every time.
+const BRIEF_CATCH_UP: Duration = Duration::from_secs(1);
 /// How often to check whether it has.
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
@@ -69,11 +76,12 @@ impl Hosts {
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub hosts: Hosts,
-    pub token: Option<Arc<AdminToken>>,
+    pub token: Option<Arc<StaticToken>>,
     /// Single sign-on, if it is configured.
     pub oidc: Option<Arc<Oidc>>,
-    /// Metrics need no key.
-    pub metrics_public: bool,
+    /// Grants all metrics, and nothing else.
+    pub metrics_token: Option<Arc<StaticToken>>,
+    pub mode: Mode,
 }
 
 pub(super) struct Guard {
@@ -121,12 +129,14 @@ async fn serve(node: &Node, parts: Parts, body: Body, next: Next) -> Response {
 /// Fails the body of a caller whose credential is revoked before its end. The caller decides how long that takes, and some
 /// changes, such as a join token, do not pass through `apply`. `refusal` is then set: extractors would answer 400.
 fn recheck_after(body: Body, node: &Arc<Node>, caller: &Caller, refusal: &Arc<OnceLock<ApiError>>) -> Body {
-    if body.is_end_stream() || !caller.admission.is_revocable() {
+    let is_open = matches!(caller.admission, Admission::Open(_));
+    if body.is_end_stream() || !(is_open || caller.admission.is_revocable()) {
         return body;
     }
     let (node, caller, refusal) = (node.clone(), caller.clone(), refusal.clone());
     let recheck = stream::once(async move {
-        let error = if !fence::wait_for_lease(&node).await {
+        // Before the first cluster exists, there is no lease.
+        let error = if !is_open && !fence::wait_for_lease(&node).await {
             ApiError::new(
                 ErrorKind::Unavailable,
                 "this node lost its lease during the request; retry on another node",
@@ -145,6 +155,7 @@ fn recheck_after(body: Body, node: &Arc<Node>, caller: &Caller, refusal: &Arc<On
 pub(super) fn revoked_meanwhile(caller: &Caller) -> ApiError {
     let what = match caller.admission {
         Admission::Identity(_) => "the token expired or its tenant was removed during the request",
+        Admission::Open(_) => KEY_REQUIRED,
         _ => "the API key was revoked during the request",
     };
     ApiError::new(ErrorKind::Unauthenticated, what)
@@ -158,18 +169,13 @@ pub(super) fn forbidden(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorKind::Unauthorized, message)
 }
 
-/// Whether there is any key. An expired one counts too: the API must not open by itself when a key expires.
-fn has_keys(node: &Node) -> bool {
-    node.member().is_some_and(|member| member.broker.state().settings().api_key_count() > 0)
-}
-
 /// Whether a caller whose request takes long would still be admitted.
 pub(super) fn is_still_admitted(node: &Node, caller: &Caller) -> bool {
     match &caller.admission {
-        Admission::Unauthenticated => false,
+        Admission::Unauthenticated | Admission::Scraper => false,
         Admission::Socket => true,
         Admission::Token { token, secret } => token.is(secret),
-        Admission::Open => !has_keys(node),
+        Admission::Open(mode) => mode.is_open(node),
         Admission::Identity(identity) => {
             let is_current = |tenant: &Tenant| {
                 node.member().is_some_and(|member| {
@@ -196,7 +202,7 @@ impl Guard {
         if parts.uri.path() == mqtt::PATH {
             mqtt::adopt_watch_token(&mut parts.headers);
         }
-        if self.needed(&parts).is_some_and(|needed| needed != Role::Viewer) {
+        if Self::needed(&parts).is_some_and(|needed| needed != Role::Viewer) {
             self.wait_for_keys().await?;
         }
         let route = routes::of_request(&parts);
@@ -225,7 +231,7 @@ impl Guard {
                 fence::refusal(&self.node, route).into_response()
             }
             (Ok(caller), _) => {
-                let credential = caller.admission.credential();
+                let credential = caller.admission.credential(&self.node);
                 let late_refusal = Arc::new(OnceLock::new());
                 let body = recheck_after(body, &self.node, &caller, &late_refusal);
                 parts.extensions.insert(caller);
@@ -259,22 +265,36 @@ impl Guard {
                 self.refusals.note_request(self.node.events(), from.ip(), None, mqtt::PATH, &why.message);
             })?;
         }
-        let asks_who = request.extensions.get::<MatchedPath>().is_some_and(|path| path.as_str() == ME);
-        let needed = match self.needed(request) {
+        let matched = request.extensions.get::<MatchedPath>().map(MatchedPath::as_str);
+        let (asks_who, is_scrape) = (matched == Some(ME), matched == Some(METRICS));
+        let needed = match Self::needed(request) {
             Some(needed) => needed,
-            None if asks_who => Role::Viewer,
+            None if asks_who || is_scrape => Role::Viewer,
             None => return Ok(anonymous),
         };
         let Some(credentials) = Credentials::of(headers) else {
-            let admitted = self.admit_anonymous(headers, anonymous.clone());
-            return if asks_who { Ok(admitted.unwrap_or(anonymous)) } else { admitted };
+            if asks_who || is_scrape {
+                return Ok(self.admit_anonymous(headers, anonymous.clone()).unwrap_or(anonymous));
+            }
+            if is_local && self.access.mode == Mode::Production && !keyless::is_protected(&self.node) {
+                self.catch_up(BRIEF_CATCH_UP).await;
+            }
+            return self.admit_anonymous(headers, anonymous);
         };
+        if is_scrape && self.access.metrics_token.as_ref().is_some_and(|token| token.is(&credentials.secret))
+        {
+            return Ok(Caller { admission: Admission::Scraper, ..anonymous });
+        }
         let path = request.uri.path();
         let admission = match self.find_key(&credentials) {
             None => self.verify_token(request, from.ip()).await?,
             key => key,
         };
         let Some(admission) = admission else {
+            // A standby or a node that is loading its data cannot verify a key, and must be monitored all the same.
+            if is_scrape && self.node.member().is_none() {
+                return Ok(anonymous);
+            }
             self.refusals.note_request(
                 self.node.events(),
                 from.ip(),
@@ -289,6 +309,10 @@ impl Guard {
         let route = routes::of_request(request);
         let suffices =
             |role: Role| role.includes(needed) || route.is_some_and(|route| review::admits(role, route));
+        // A key never gets less than no key.
+        if is_scrape && (admission.tenant().is_some() || !admission.role().is_some_and(suffices)) {
+            return Ok(anonymous);
+        }
         if let Some(role) = admission.role().filter(|role| !asks_who && !suffices(*role)) {
             let message = format!("the role {needed} is required, but the {holder} has the role {role}");
             self.refusals.note_request(self.node.events(), from.ip(), Some(name), path, &message);
@@ -314,9 +338,10 @@ impl Guard {
     }
 
     /// The role that a request needs; `None`: it needs no key.
-    fn needed(&self, request: &Parts) -> Option<Role> {
+    fn needed(request: &Parts) -> Option<Role> {
         match request.extensions.get::<MatchedPath>().map(MatchedPath::as_str) {
-            Some(METRICS) if self.access.metrics_public => None,
+            // Without a key, the handler omits names.
+            Some(METRICS) => None,
             Some(page::ROOT) if page::is_wanted(&request.headers) => None,
             Some(mqtt::PATH) if mqtt::watch_token(&request.headers).is_some() => Some(Role::Admin),
             // Its clients log in by MQTT.
@@ -329,20 +354,17 @@ impl Guard {
         }
     }
 
-    /// Admits a caller without a key. Programs on this machine may do everything until the first key exists.
+    /// Admits a caller without a key. Programs on this machine may do everything until there is something to protect.
     fn admit_anonymous(&self, headers: &HeaderMap, caller: Caller) -> Result<Caller, ApiError> {
-        let is_closed = self.access.token.is_some() || self.access.oidc.is_some() || has_keys(&self.node);
-        if !caller.is_local || is_closed {
-            let what = "an API key is required: send `Authorization: Bearer KEY`, or use --api-token-file or \
-                 ROOKERY_API_TOKEN with the CLI; on the node's machine, --api unix:PATH (the path of \
-                 api.socket) needs no key";
-            return Err(ApiError::new(ErrorKind::Unauthenticated, what));
+        let is_closed = self.access.token.is_some() || self.access.oidc.is_some();
+        if !caller.is_local || is_closed || !self.access.mode.is_open(&self.node) {
+            return Err(ApiError::new(ErrorKind::Unauthenticated, KEY_REQUIRED));
         }
         let host = text(headers, header::HOST).unwrap_or_default();
         if !self.access.hosts.allows(host) {
             return Err(forbidden(format!("the host name {host:?} is not allowed")));
         }
-        Ok(Caller { admission: Admission::Open, ..caller })
+        Ok(Caller { admission: Admission::Open(self.access.mode), ..caller })
     }
 
     /// `None`: there is no such key, or it has expired.
@@ -367,6 +389,15 @@ impl Guard {
         })
     }
 
+    async fn catch_up(&self, timeout: Duration) {
+        let caught_up = async {
+            while !keyless::is_caught_up(&self.node) {
+                tokio::time::sleep(CATCH_UP_POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(timeout, caught_up).await;
+    }
+
     /// Waits until the node knows which keys exist. Right after its start it may have missed a revocation. Without a
     /// quorum it uses what it knows after [`CATCH_UP`].
     ///
@@ -377,12 +408,7 @@ impl Guard {
         if node.cluster_id().is_none() || node.mqtt().has_started() {
             return Ok(());
         }
-        let caught_up = async {
-            while !node.member().is_some_and(|member| member.broker.node.is_alive()) {
-                tokio::time::sleep(CATCH_UP_POLL).await;
-            }
-        };
-        let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
+        self.catch_up(CATCH_UP).await;
         if member_of(node)?.broker.state().cluster().node(node.id()).is_none() {
             let what = "this node has just joined the cluster and has not replicated its API keys yet";
             return Err(ApiError::new(ErrorKind::Unavailable, what));

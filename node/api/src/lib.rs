@@ -39,7 +39,7 @@ mod warning;
 pub use caller::Via;
 pub use documents::*;
 pub use fence::STALE_HEADER;
-pub use guard::{Access, Hosts};
+pub use guard::{Access, Hosts, Mode};
 pub use manual::{ManualFile, set_manual};
 pub use routes::router;
 pub use run::{RunError, run};

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use auth::BadSetting;
 use auth_backends::jwt::oidc::Oidc;
 use cluster::peer::Answerer;
-use config::load_token;
+use config::{load_metrics_token, load_token};
 use futures::future::BoxFuture;
 use server::{ApiListener, Configuration, Frontend, Inquiries, Node, Process, StartError};
 use tokio::runtime::Handle;
 use tracing::warn;
 use util::env;
 
-use super::guard::{Access, Hosts};
+use super::guard::{Access, Hosts, Mode, keyless};
 use super::routes::live::notifier::Notifier;
 use super::routes::sites::SiteMonitor;
 use super::serve::{ApiSockets, SharedRouter, serve};
 use super::socket::{AdminSocket, SocketError};
-use super::token::AdminToken;
+use super::token::StaticToken;
 use super::{inquiry, routes};
 
 /// Why a node with its API does not start, or cannot continue.
@@ -40,20 +40,28 @@ pub enum RunError {
 /// The node could not start, or had to end.
 pub async fn run(
     configuration: Configuration,
+    mode: Mode,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), RunError> {
     let config = configuration.now();
     let (process, ApiListener { tcp, tls }) = Process::open(configuration).await?;
     let (path, settings) = (config.api_socket(), config.api.clone());
     let socket = env::blocking(move || AdminSocket::bind(&path)).await?;
-    let token =
-        env::blocking(move || load_token(&settings)).await.map_err(RunError::Token)?.map(AdminToken::new);
+    let tokens = env::blocking(move || [load_token(&settings), load_metrics_token(&settings)]).await;
+    let [token, metrics_token] = tokens.map(|loaded| loaded.map_err(RunError::Token));
+    let (token, metrics_token) = (token?.map(StaticToken::new), metrics_token?.map(StaticToken::new));
     let (settings, runtime) = (config.api_oidc.clone(), Handle::current());
     let oidc =
         env::blocking(move || Oidc::open(&settings, &runtime)).await.map_err(RunError::Oidc)?.map(Arc::new);
-    let rotation = token.clone().map(|token| env::spawn(token.follow(config.api.clone())));
+    let rotations = [
+        (token.clone().filter(|_| config.api.token_file.is_some()))
+            .map(|token| env::spawn(token.follow("api.token_file", config.api.clone(), load_token))),
+        metrics_token.clone().map(|token| {
+            env::spawn(token.follow("api.metrics_token_file", config.api.clone(), load_metrics_token))
+        }),
+    ];
     let hosts = Hosts(vec![config.advertised_peer().host]);
-    let access = Access { hosts, token, oidc, metrics_public: config.api.metrics_public };
+    let access = Access { hosts, token, oidc, metrics_token, mode };
     let api = Api { router: SharedRouter::default(), access, notifier: Arc::default() };
 
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -63,7 +71,7 @@ pub async fn run(
     }));
     let ended = process.run(&api, shutdown).await;
     drop(stop);
-    if let Some(rotation) = rotation {
+    for rotation in rotations.into_iter().flatten() {
         rotation.abort();
     }
     if let Err(error) = serving.await {
@@ -86,6 +94,7 @@ impl Frontend for Api {
         env::spawn(routes::events::recorder::sample_waits(Arc::downgrade(&node)));
         env::spawn(routes::expiries::clients::maintain(Arc::downgrade(&node)));
         env::spawn(routes::expiries::clients::follow_peers(Arc::downgrade(&node)));
+        env::spawn(keyless::close_for_authentication(Arc::downgrade(&node)));
         if node.config().alarms_webhook.is_set() {
             env::spawn(self.notifier.clone().run(Arc::downgrade(&node), sites.clone()));
         }

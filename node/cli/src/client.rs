@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
+use api::keys::Me;
 use api::{ErrorBody, ErrorKind, Readiness};
 use auth::BadSetting;
 use axum::body::{Body, BodyDataStream, to_bytes};
@@ -40,9 +41,17 @@ pub struct Api {
     given: NodeEndpoint,
     /// The node found on this machine if the user named none. `None`: `given` is asked.
     found: OnceLock<Option<NodeEndpoint>>,
+    /// The socket of the same node, once its port has turned out to require a key.
+    own_socket: OnceLock<NodeEndpoint>,
     /// The socket of a node that this user has no permission to open.
     denied: OnceLock<PathBuf>,
     timeout: Duration,
+}
+
+/// The body of a request.
+enum Payload {
+    Bytes(Bytes),
+    Stream(Body),
 }
 
 /// A node's address and the HTTP client for it.
@@ -60,7 +69,13 @@ impl From<Endpoint> for NodeEndpoint {
 impl Api {
     pub fn new(endpoint: impl Into<Endpoint>) -> Self {
         let given = endpoint.into().into();
-        Self { given, found: OnceLock::new(), denied: OnceLock::new(), timeout: TIMEOUT }
+        Self {
+            given,
+            found: OnceLock::new(),
+            own_socket: OnceLock::new(),
+            denied: OnceLock::new(),
+            timeout: TIMEOUT,
+        }
     }
 
     /// Sets the timeout of requests.
@@ -85,7 +100,7 @@ impl Api {
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.json(Method::GET, path, Body::empty()).await
+        self.json(Method::GET, path, Payload::Bytes(Bytes::new())).await
     }
 
     /// Fails if a GET of `path` does. Ignores the body, which may be large.
@@ -95,21 +110,21 @@ impl Api {
 
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
         let body = serde_json::to_vec(body).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
-        self.json(Method::POST, path, Body::from(body)).await
+        self.json(Method::POST, path, Payload::Bytes(body.into())).await
     }
 
     pub async fn put<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
         let body = serde_json::to_vec(body).map_err(|e| Failure::new(Exit::Error, e.to_string()))?;
-        self.json(Method::PUT, path, Body::from(body)).await
+        self.json(Method::PUT, path, Payload::Bytes(body.into())).await
     }
 
     /// As [`Self::put`], with a text as the body.
     pub async fn put_text<T: DeserializeOwned>(&self, path: &str, text: String) -> Result<T, Failure> {
-        self.json(Method::PUT, path, Body::from(text)).await
+        self.json(Method::PUT, path, Payload::Bytes(text.into())).await
     }
 
     pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.json(Method::DELETE, path, Body::empty()).await
+        self.json(Method::DELETE, path, Payload::Bytes(Bytes::new())).await
     }
 
     /// Sends a file as the body of a POST.
@@ -119,7 +134,9 @@ impl Api {
             let read = file.read_buf(&mut piece).await?;
             Ok::<_, io::Error>((read > 0).then(|| (piece.freeze(), file)))
         });
-        self.json(Method::POST, path, Body::from_stream(pieces)).await
+        // A stream cannot be sent again after a refusal.
+        self.switch_to_socket().await;
+        self.json(Method::POST, path, Payload::Stream(Body::from_stream(pieces))).await
     }
 
     /// The response to a GET as text, without a size limit.
@@ -134,10 +151,16 @@ impl Api {
 
     /// Streams the response to a GET, which may be large.
     pub async fn download(&self, path: &str) -> Result<Download, Failure> {
-        let way = self.node().await;
-        let request = way.request(Method::GET, &self.confined(path), Body::empty())?;
-        let answer = tokio::time::timeout(self.timeout, way.client()?.request(request)).await;
-        let response = answer.map_err(|_| self.timed_out(way))?.map_err(|error| way.unreachable(&error))?;
+        let (way, response) = loop {
+            let way = self.node().await;
+            let request = way.request(Method::GET, &self.confined(path), Body::empty())?;
+            let answer = tokio::time::timeout(self.timeout, way.client()?.request(request)).await;
+            let response =
+                answer.map_err(|_| self.timed_out(way))?.map_err(|error| way.unreachable(&error))?;
+            if !self.should_retry(way, response.status()).await {
+                break (way, response);
+            }
+        };
         let (parts, body) = response.into_parts();
         if !parts.status.is_success() {
             let bytes = to_bytes(body, MAX_ANSWER_BYTES).await.map_err(|error| way.unreachable(&error))?;
@@ -158,7 +181,12 @@ impl Api {
         self.readiness().await.is_ok_and(|readiness| readiness.ready)
     }
 
-    async fn json<T: DeserializeOwned>(&self, method: Method, path: &str, body: Body) -> Result<T, Failure> {
+    async fn json<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Payload,
+    ) -> Result<T, Failure> {
         let (way, status, bytes) = self.call(method, path, body).boxed().await?;
         let document = if status == StatusCode::NO_CONTENT { b"null".as_slice() } else { bytes.as_slice() };
         serde_json::from_slice(document).map_err(|_| way.unexpected_response(status))
@@ -170,9 +198,9 @@ impl Api {
         &self,
         method: Method,
         path: &str,
-        body: Body,
+        body: Payload,
     ) -> Result<(&NodeEndpoint, StatusCode, Vec<u8>), Failure> {
-        let way = self.node().await;
+        let mut way = self.node().await;
         if way.endpoint.stands_in && method != Method::GET && changes_one_node(path) {
             let meant = self.given.endpoint.address();
             let what = format!(
@@ -180,16 +208,30 @@ impl Api {
             );
             return Err(Failure::new(Exit::Unhealthy, what));
         }
-        let (status, bytes) = self.send(way, method, &self.confined(path), body).await?;
+        let path = self.confined(path);
+        let (body, again) = match body {
+            Payload::Bytes(bytes) => (Body::from(bytes.clone()), Some(bytes)),
+            Payload::Stream(body) => (body, None),
+        };
+        let (mut status, mut bytes) = self.send(way, method.clone(), &path, body).await?;
+        if let Some(body) = again
+            && self.should_retry(way, status).await
+        {
+            way = self.node().await;
+            (status, bytes) = self.send(way, method, &path, body.into()).await?;
+        }
         if status.is_success() {
             return Ok((way, status, bytes));
         }
-        Err(self.failure(way, path, status, &bytes))
+        Err(self.failure(way, &path, status, &bytes))
     }
 
     /// The node to ask. If the user named none: the default address, or if that does not answer or requires a key or
     /// TLS, the socket of a node on this machine, if there is one.
     async fn node(&self) -> &NodeEndpoint {
+        if let Some(socket) = self.own_socket.get() {
+            return socket;
+        }
         if !self.given.endpoint.is_default {
             return &self.given;
         }
@@ -197,6 +239,33 @@ impl Api {
             self.find_local(local::candidates()).await;
         }
         self.found.get().and_then(Option::as_ref).unwrap_or(&self.given)
+    }
+
+    /// Whether the port has asked for a key, and the node's socket can be used instead. The command's own previous
+    /// request may have closed the API, by adding the first user.
+    async fn should_retry(&self, way: &NodeEndpoint, status: StatusCode) -> bool {
+        status == StatusCode::UNAUTHORIZED
+            && way.endpoint.is_keyless_loopback()
+            && self.switch_to_socket().await
+    }
+
+    /// Uses the socket that the node names if its port requires a key, and none exists yet. Returns whether it does.
+    async fn switch_to_socket(&self) -> bool {
+        let port = self.node().await;
+        if port.endpoint.is_keyless_loopback()
+            && let Some(Me { role: None, socket: Some(named), .. }) = self.me(port).await
+        {
+            let socket = NodeEndpoint::from(Endpoint::from(format!("unix:{}", named.path)));
+            if self.me(&socket).await.is_some_and(|me| me.socket.as_ref() == Some(&named)) {
+                let _ = self.own_socket.set(socket);
+            }
+        }
+        self.own_socket.get().is_some()
+    }
+
+    async fn me(&self, way: &NodeEndpoint) -> Option<Me> {
+        let (_, answer) = self.send(way, Method::GET, "/api/v1/me", Body::empty()).await.ok()?;
+        serde_json::from_slice(&answer).ok()
     }
 
     async fn find_local(&self, candidates: Vec<Candidate>) {

@@ -1,5 +1,6 @@
 //! The address of a node's API, and connections to it.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -117,6 +118,19 @@ impl Endpoint {
 
     pub(super) fn without_tenant(&self) -> Self {
         Self { tenant: None, ..self.clone() }
+    }
+
+    /// Whether it is a plaintext port of this machine, and there is no key for it.
+    pub(super) fn is_keyless_loopback(&self) -> bool {
+        let is_loopback = |host: &str| {
+            host == "localhost"
+                || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+        let url = self.base().parse::<Uri>().unwrap_or_default();
+        self.key.is_none()
+            && self.socket().is_none()
+            && url.scheme_str() == Some("http")
+            && url.host().is_some_and(is_loopback)
     }
 
     /// As the user gave it.

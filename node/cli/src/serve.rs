@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::time::Duration;
 
 use ::config::Sources;
-use api::RunError;
+use api::{Mode, RunError};
 use server::logging;
 use server::{Allocator, Configuration, StartError};
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,7 +40,8 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
                 },
             }
         };
-        let ended = api::run(configuration, shutdown).await;
+        let mode = if args.dev { Mode::Development } else { Mode::Production };
+        let ended = api::run(configuration, mode, shutdown).await;
         ended.map_err(|error| {
             let exit = if matches!(error, RunError::Node(StartError::Removed(_))) {
                 Exit::Removed

@@ -37,7 +37,7 @@ pub use sections::{
     LimitsConfig, LogConfig, MqttConfig, NodeConfig, SharedConfig, StorageProvider, TcpConfig,
     TelemetryConfig, TlsConfig, WsConfig,
 };
-pub use token::load_token;
+pub use token::{load_metrics_token, load_token};
 pub use value::{AuthMethod, DevicesPerUser, LogFormat, OnConflict};
 
 use auth_backends::http::WebhookConfig;

@@ -1,4 +1,4 @@
-//! The administrator's token, which exists before the node first starts.
+//! The tokens of the administrator and of metrics scrapers, which exist before the node first starts.
 
 use auth::{BadSetting, SecretHash, read_secret};
 use zeroize::Zeroizing;
@@ -24,6 +24,19 @@ pub fn load_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> 
         (Some(token), None) => ("token", Zeroizing::new(token.expose().to_owned())),
         (None, Some(path)) => ("token_file", read_secret("token_file", path, MAX_CHARS)?),
     };
+    hash(key, &token).map(Some)
+}
+
+/// The hash of the token in `api.metrics_token_file`; `None`: it is not set. Blocks.
+///
+/// # Errors
+/// The file cannot be read, or what it holds cannot be a token.
+pub fn load_metrics_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> {
+    const KEY: &str = "metrics_token_file";
+    config.metrics_token_file.as_ref().map(|path| hash(KEY, &read_secret(KEY, path, MAX_CHARS)?)).transpose()
+}
+
+fn hash(key: &'static str, token: &[u8]) -> Result<SecretHash, BadSetting> {
     let is_long = (MIN_CHARS..=MAX_CHARS).contains(&token.len());
     if !is_long || !token.iter().all(u8::is_ascii_graphic) {
         let what = format!(
@@ -32,5 +45,5 @@ pub fn load_token(config: &ApiConfig) -> Result<Option<SecretHash>, BadSetting> 
         );
         return Err(BadSetting::new(key, what));
     }
-    Ok(Some(SecretHash::of(&token)))
+    Ok(SecretHash::of(token))
 }

@@ -75,7 +75,11 @@ impl Connected {
             let read = sources.read().expect("the node's configuration");
             server::logging::init(&read.config().log);
             let runtime = tokio::runtime::Runtime::new().expect("threads");
-            let ended = runtime.block_on(api::run(Configuration::new(sources, read), std::future::pending()));
+            let ended = runtime.block_on(api::run(
+                Configuration::new(sources, read),
+                api::Mode::Production,
+                std::future::pending(),
+            ));
             panic!("the node has ended: {ended:?}");
         });
         let answers = |path: &'static str| {

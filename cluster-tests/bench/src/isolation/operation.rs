@@ -85,12 +85,17 @@ impl Operation<'_> {
         tally: &mut Tally,
         is_over: impl Fn() -> bool,
     ) -> io::Result<()> {
-        let headers = key.map(|key| format!("Authorization: Bearer {key}\r\n")).unwrap_or_default();
         let read = || {
-            let mut tcp = http::send_with_headers(&headers, "GET", self.site.api, path, "")?;
+            let mut response: Box<dyn io::Read + Send> = match key {
+                Some(key) => {
+                    let headers = format!("Authorization: Bearer {key}\r\n");
+                    Box::new(http::send_with_headers(&headers, "GET", self.site.api, path, "")?)
+                }
+                None => http::open(self.site.api, path, http::TIMEOUT)?,
+            };
             let mut head = *b"HTTP/1.0 200";
-            tcp.read_exact(&mut head)?;
-            while !is_over() && io::copy(&mut (&tcp).take(READ_BYTES), &mut io::sink())? > 0 {
+            response.read_exact(&mut head)?;
+            while !is_over() && io::copy(&mut response.by_ref().take(READ_BYTES), &mut io::sink())? > 0 {
                 wait::pass(READ_INTERVAL);
             }
             String::from_utf8_lossy(&head[9..]).parse().map_err(io::Error::other)

@@ -42,7 +42,9 @@ pub fn serve(args: Args) -> io::Result<()> {
         let shutdown = async move {
             terminate.recv().await;
         };
-        api::run(Configuration::new(sources, read), shutdown).await.map_err(io::Error::other)
+        api::run(Configuration::new(sources, read), api::Mode::Production, shutdown)
+            .await
+            .map_err(io::Error::other)
     })
 }
 

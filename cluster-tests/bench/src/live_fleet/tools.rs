@@ -98,8 +98,7 @@ fn timed_request(rig: &mut Rig, path: &str) -> Duration {
 
 /// Like [`http::get`], but waits long enough to measure a slow response.
 fn get(api: SocketAddr, path: &str) -> io::Result<()> {
-    let connection = http::send("GET", api, &format!("/api/v1/{path}"), "")?;
-    connection.set_read_timeout(Some(STEP_TIMEOUT))?;
+    let connection = http::open(api, &format!("/api/v1/{path}"), STEP_TIMEOUT)?;
     let response = io::read_to_string(connection)?;
     if response.split(' ').nth(1) == Some("200") {
         return Ok(());

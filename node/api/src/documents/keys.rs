@@ -76,6 +76,16 @@ pub struct Me {
     pub user: Option<String>,
     /// How to sign in with OpenID Connect; `null` if single sign-on is not configured.
     pub sso: Option<SingleSignOn>,
+    /// The node's Unix socket. Only for callers on its machine, while there is no key, token or single sign-on.
+    pub socket: Option<LocalSocket>,
+}
+
+/// The Unix socket of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LocalSocket {
+    pub path: String,
+    /// The ID of the node. Behind a tunnel, another node may listen at the same path.
+    pub node_id: String,
 }
 
 /// The settings of the dashboard's OpenID Connect client.

@@ -10,7 +10,7 @@ use crate::testing::{Call, Here, LOCAL, REMOTE, SOCKET, call};
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 fn closed() -> Access {
-    Access { token: Some(AdminToken::new(SecretHash::of(TOKEN.as_bytes()))), ..Access::default() }
+    Access { token: Some(StaticToken::new(SecretHash::of(TOKEN.as_bytes()))), ..Access::default() }
 }
 
 /// A request that needs an administrator and changes nothing.
@@ -43,8 +43,6 @@ async fn other_machines_need_a_key_except_for_probes() {
             assert_eq!(response.headers().contains_key("www-authenticate"), status == 401, "{path}");
         }
     }
-    let private = Access { metrics_public: false, ..Access::default() };
-    assert_eq!(call("GET", "/metrics").of(&private).from(REMOTE).status(&here).await, 401);
     assert_eq!(reload().header("x-forwarded-for", "192.0.2.1").status(&here).await, 401);
     assert_eq!(reload().from("[::ffff:127.0.0.1]:5000").status(&here).await, 200);
 }
@@ -122,6 +120,47 @@ async fn each_role_is_limited_to_its_routes() {
             assert_eq!(call.status(&here).await, status, "{method} {path} by {role}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_have_names_only_for_viewers_and_the_metrics_token() {
+    let here = Here::serving().await;
+    for (path, body) in [
+        ("tenants/secret-tenant", json!({ "quotas": { "connections": 1 } })),
+        ("streams/secret-stream", json!({ "filters": ["a"] })),
+        ("queues/secret-queue", json!({ "filters": ["b"] })),
+    ] {
+        let (status, text) =
+            call("PUT", format!("/api/v1/{path}")).json(&body).from(SOCKET).text(&here).await;
+        assert_eq!(status, 200, "{text}");
+    }
+    let access = Access { metrics_token: closed().token, ..Access::default() };
+    let get = |path: &str, key: &str| {
+        call("GET", path).of(&access).from(REMOTE).header("authorization", format!("Bearer {key}"))
+    };
+    let mut scrapes = vec![
+        (call("GET", "/metrics").of(&access), false),
+        (call("GET", "/metrics").of(&access).from(REMOTE), false),
+        (call("GET", "/metrics").of(&access).from(SOCKET), true),
+        (get("/metrics", TOKEN), true),
+    ];
+    for (key, has_names) in [
+        (json!({ "name": "a", "role": "viewer" }), true),
+        (json!({ "name": "b", "role": "publisher" }), false),
+        (json!({ "name": "c", "role": "admin", "tenant": "secret-tenant" }), false),
+    ] {
+        let (_, made) = call("POST", "/api/v1/apikeys").json(&key).from(SOCKET).send(&here).await;
+        scrapes.push((get("/metrics", made["secret"].as_str().expect("a secret")), has_names));
+    }
+    for (scrape, has_names) in scrapes {
+        let (status, text) = scrape.text(&here).await;
+        assert!(status == 200 && text.contains("\nrookery_leader 1\n"), "{status} {text}");
+        for name in ["secret-tenant", "secret-stream", "secret-queue"] {
+            assert_eq!(text.contains(name), has_names, "{name} in {text}");
+        }
+    }
+    assert_eq!(get("/metrics", "wrong").status(&here).await, 401);
+    assert_eq!(get("/api/v1/cluster", TOKEN).status(&here).await, 401);
 }
 
 #[tokio::test(start_paused = true)]

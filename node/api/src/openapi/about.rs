@@ -17,7 +17,8 @@ the key as the password. Each endpoint requires a role: `viewer` reads non-sensi
 messages and running nodes, and `admin` has full access. The service roles `publisher` and `groups` are limited to the
 endpoints that list them, optionally within a topic filter; `operator` includes both. `reviewer` may use only the
 endpoints that `rookery apply --dry-run` reads, and gets flows without their literal secrets. Health probes and the Unix socket
-require no key. Neither do requests from the node's own machine, until the first key or token exists.
+require no key. Neither do requests from the node's own machine, until the cluster has had a user, a key, an ACL rule, a
+tenant or any authentication. Without a key, `/metrics` omits the series that name something.
 
 With single sign-on (`api.oidc`), a JWT from the OpenID provider is accepted as a bearer token too, and requests from the
 node's own machine always need credentials.

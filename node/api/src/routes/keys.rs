@@ -17,6 +17,7 @@ use super::settings::change;
 use crate::ErrorKind;
 use crate::caller::Caller;
 use crate::error::ApiError;
+use crate::guard::keyless;
 use crate::keys::{ApiKeyInfo, ApiKeyPage, ApiKeyRequest, Me, NewApiKey, SingleSignOn, SsoMetadata};
 use crate::members::member_of;
 use crate::request::{Body, Paging, Path, Query, Reply, next_cursor, page_limit, run_to_completion};
@@ -49,6 +50,7 @@ pub async fn me(
         open: role.is_some() && key.or(caller.admission.user()).is_none(),
         user: caller.admission.user().map(str::to_owned),
         sso: oidc.as_deref().map(single_sign_on),
+        socket: caller.is_local.then(|| keyless::only_socket(&node)).flatten(),
     })
 }
 

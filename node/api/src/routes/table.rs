@@ -60,9 +60,9 @@ fn probes() -> Vec<Route> {
         get(ANYBODY, "/cluster/healthz", probes::cluster_healthz)
             .unmetered()
             .named("getHealth", "Cluster health check: whether all members are up"),
-        // Needs no key while `api.metrics_public` is true.
+        // The guard also admits callers without a key.
         get(VIEWER, "/metrics", metrics::show)
-            .named("getMetrics", "Get Prometheus metrics; public by default"),
+            .named("getMetrics", "Get Prometheus metrics; without a key, only those that name nothing"),
     ]
 }
 

@@ -21,7 +21,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use server::{Member, Node};
 
 use self::localize::Localize;
-use crate::caller::{Admission, Caller, Via};
+use crate::caller::{Caller, Via};
 use crate::error::ApiError;
 use crate::guard::forbidden;
 use crate::members::member_of;
@@ -155,7 +155,7 @@ impl Confinement {
     fn view_of(&self, request: &mut Parts) -> Result<View, ApiError> {
         let caller = request.extensions.get::<Caller>().map(|caller| caller.admission.clone());
         // The guard has admitted it to something public, and it must not learn which tenants exist.
-        let Some(caller) = caller.filter(|caller| !matches!(caller, Admission::Unauthenticated)) else {
+        let Some(caller) = caller.filter(|caller| caller.role().is_some()) else {
             return Ok(View::default());
         };
         let path = request.extensions.get::<MatchedPath>();

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tower::ServiceExt;
 
-use super::{Access, Hosts, Via, router};
+use super::{Access, Hosts, Mode, Via, router};
 
 pub const LOCAL: &str = "127.0.0.1:5000";
 pub const REMOTE: &str = "192.0.2.1:5000";
@@ -82,10 +82,10 @@ pub struct Call {
     access: Access,
 }
 
-/// A request from the node's machine, unless [`Call::from`] says otherwise.
+/// A request to a development node from its machine, unless [`Call::from`] says otherwise.
 pub fn call(method: &'static str, path: impl Into<String>) -> Call {
     let hosts = Hosts(vec!["node.example".to_owned()]);
-    let access = Access { hosts, metrics_public: true, ..Access::default() };
+    let access = Access { hosts, mode: Mode::Development, ..Access::default() };
     let headers = vec![("host", "127.0.0.1:18083".to_owned())];
     Call { method, path: path.into(), body: None, peer: LOCAL, headers, access }
 }

@@ -25,7 +25,7 @@ pub struct ApiArgs {
 pub struct NodeArgs {
     /// Node API address: HOST, HOST:PORT, https://HOST:PORT, or unix:PATH for a local api.socket, which needs no
     /// key. Defaults to 127.0.0.1:18083, and falls back to a local node's socket if that is unreachable, uses
-    /// TLS, or requires a key and none is given.
+    /// TLS, or requires a key and none is given. Until a key exists, any loopback address falls back to its node's socket.
     #[arg(id = "api", long, env = "ROOKERY_API", value_name = "ADDRESS", value_parser = api_address)]
     pub address: Option<String>,
     /// File containing the API key, or - to read one line from stdin. Defaults to the key in ROOKERY_API_TOKEN.
@@ -43,7 +43,7 @@ pub struct NodeArgs {
 pub enum ApiKeyCommand {
     /// List API keys.
     Ls(ApiArgs),
-    /// Create an API key and print it once. A lost key must be removed and recreated. Once any key exists, local
+    /// Create an API key and print it once. A lost key must be removed and recreated. Once a key has been created, local
     /// clients need one too, except over the node's Unix socket. A key created in a tenant is limited to that tenant.
     #[command(
         after_long_help = "Example:\n  rookery apikey add dashboard --role viewer --for 90d\n  rookery apikey add notifier --role publisher --topic 'chat/#'"

@@ -281,6 +281,9 @@ pub struct ServeArgs {
     /// Stop when stdin is closed, so that a node never outlives the process that started it.
     #[arg(long, hide = true)]
     pub stop_on_stdin_close: bool,
+    /// Run as a node of `rookery dev`.
+    #[arg(long, hide = true, requires = "stop_on_stdin_close")]
+    pub dev: bool,
 }
 
 #[derive(Debug, Subcommand)]

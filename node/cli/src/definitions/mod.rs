@@ -114,10 +114,11 @@ struct Caller {
 
 impl Caller {
     async fn identify(api: &Api) -> Result<Self, Failure> {
-        let me: Me = api.get("/api/v1/me").await?;
+        let mut me: Me = api.get("/api/v1/me").await?;
         if me.role.is_none() {
-            // This route is public. A private one reports why the caller is not authenticated.
+            // This route is public. A private one reports why the caller is not authenticated, or switches to the socket.
             api.ensure_exists(crate::rules::PATH).await?;
+            me = api.get("/api/v1/me").await?;
         }
         let role = if let Some(OpenEnum::Known(role)) = me.role { Some(role) } else { None };
         let tenant = me.tenant.map(Tenant::try_from).transpose();

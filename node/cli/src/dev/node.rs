@@ -51,7 +51,7 @@ impl Node {
         let name = &self.ports.name;
         let fail = |error: std::io::Error| Failure::new(Exit::Error, format!("cannot start {name}: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(fail)?);
-        command.args(["serve", "--stop-on-stdin-close"]);
+        command.args(["serve", "--stop-on-stdin-close", "--dev"]);
         for assignment in settings {
             command.args(["--set", assignment]);
         }

@@ -13,8 +13,8 @@ section! {
     /// `api.*`
     ApiConfig {
         /// IP address and port of the HTTP API, including health probes and metrics. Remote clients need an
-        /// API key or api.token for everything except probes and metrics. Local clients need one once any key
-        /// or token exists.
+        /// API key or api.token. Local clients need one once the cluster has had a user, a key, an ACL rule, a
+        /// tenant or any authentication. A non-loopback address requires cert_file or allow_plaintext.
         bind: SocketAddr = loopback(18083);
         /// Unix socket that gives the node's user and root API access without a key (`--api unix:PATH`).
         /// Empty: api.sock in node.data_dir.
@@ -24,9 +24,9 @@ section! {
         token_file: Option<PathBuf> = None;
         /// The admin token as a value, for use in the environment (ROOKERY__API__TOKEN).
         token: Option<Password> = None;
-        /// Serve /metrics without authentication. Metrics expose counts and the names of nodes and flows, but
-        /// no client IDs or topics.
-        metrics_public: bool = true;
+        /// File containing a token of at least 32 characters that grants access to all of /metrics and nothing
+        /// else, for scrapers that are provisioned before an API key can exist. Reloaded like token_file.
+        metrics_token_file: Option<PathBuf> = None;
         /// PEM certificate chain for the API, leaf first. When set, the API accepts only TLS. Reloaded on
         /// SIGHUP.
         cert_file: Option<PathBuf> = None;

@@ -13,7 +13,8 @@ use broker::telemetry;
 use cluster::peer::JoinSecret;
 use cluster::peer::lease::{LeaseTimes, SWEEP_MS};
 use config::{
-    AuthMethod, ClusterConfig, Config, ConfigError, Effective, EffectiveKey, Location, Problem, load_token,
+    AuthMethod, ClusterConfig, Config, ConfigError, Effective, EffectiveKey, Location, Problem,
+    load_metrics_token, load_token,
 };
 use net::{Acceptor, Kind, TlsFileError};
 
@@ -230,7 +231,9 @@ fn check_api(config: &Config, problems: &mut Vec<Problem>) {
         );
         problems.push(Problem::new(Location::Key("api.socket"), what));
     }
-    if let Err(BadSetting { key, what }) = load_token(&config.api) {
+    for BadSetting { key, what } in
+        [load_token, load_metrics_token].iter().filter_map(|load| load(&config.api).err())
+    {
         problems.push(Problem::new(Location::KeyOf { section: "api", key }, what));
     }
     if let Err(BadSetting { key, what }) = Oidc::check(&config.api_oidc, &config.auth_jwt) {

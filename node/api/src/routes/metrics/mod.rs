@@ -1,6 +1,7 @@
 //! The metrics at `/metrics`. Each is one entry of a table here, with its name, help, labels and how to read it.
 //! `docs/reference/metrics.md` is generated from the tables.
 
+mod anonymous;
 mod archive;
 mod clients;
 mod cluster;
@@ -30,19 +31,25 @@ use self::flows::Flows;
 use self::queues::{Queues, WorkerCounts, count_workers};
 use self::streams::Streams;
 use self::tenants::Tenants;
+use crate::caller::{Admission, Caller};
 use crate::reply::Text;
 use crate::routes::sites::SiteMonitor;
 
-pub async fn show(State(node): State<Arc<Node>>, Extension(sites): Extension<Arc<SiteMonitor>>) -> Text {
+pub async fn show(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Extension(sites): Extension<Arc<SiteMonitor>>,
+) -> Text {
+    let is_anonymous = matches!(caller.admission, Admission::Unauthenticated);
     let workers = count_workers(&node).await;
     // On older kernels, counting open descriptors reads a directory.
-    let text = env::blocking(move || text(&node, workers, &sites)).await;
+    let text = env::blocking(move || text(&node, workers, &sites, is_anonymous)).await;
     Text(([(header::CONTENT_TYPE, TEXT_FORMAT)], text).into_response())
 }
 
 /// All metrics in the text format of Prometheus. A node that does not serve clients yet, or is not in a cluster, leaves
 /// out the metrics that it does not have.
-fn text(node: &Node, workers: WorkerCounts, sites: &SiteMonitor) -> String {
+fn text(node: &Node, workers: WorkerCounts, sites: &SiteMonitor, is_anonymous: bool) -> String {
     let mut families = Family::read_all(node::FAMILIES, node);
     if let Some(counters) = node.mqtt().counters() {
         families.extend(Family::read_all(clients::FAMILIES, counters));
@@ -59,8 +66,13 @@ fn text(node: &Node, workers: WorkerCounts, sites: &SiteMonitor) -> String {
         families.extend(Family::read_all(archive::FAMILIES, &super::archive::status(node)));
         families.extend(Family::read_all(archive::FAILOVER_FAMILIES, &super::failover::readiness(node)));
     }
-    TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
+    let mut text = String::new();
+    if is_anonymous {
+        anonymous::omit_names(&mut families);
+        text.push_str(anonymous::NOTICE);
+    }
+    if let Err(error) = TextEncoder::new().encode_utf8(&families, &mut text) {
         tracing::error!(%error, "cannot encode the metrics");
-        String::new()
-    })
+    }
+    text
 }

@@ -14,6 +14,9 @@ const HEAD: &str = "# Metrics reference
 Each node serves these metrics at `GET /metrics` on its HTTP API, in the Prometheus text format. See
 [Monitoring](../how-to/monitoring.md) for key metrics, alerts and a dashboard.
 
+Series with the label `tenant`, `stream`, `queue` or `flow`, and those of named listeners, require a `viewer` key or
+`api.metrics_token_file`. The others need no key.
+
 Cluster-wide metrics have the same value on every node: do not sum them. A series appears once it has a value: per-reason
 counters on the first occurrence, authentication metrics if their method is configured, and most others once the node
 is serving clients.
