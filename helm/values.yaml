@@ -96,8 +96,12 @@ dashboard:
     annotations: {}
     # Required, such as rookery.example.org.
     host: ""
-    # A secret with the certificate of the host. Empty: no TLS, so API tokens are readable on the network.
+    # A secret with the certificate of the host. Required without allowPlaintext.
     tlsSecret: ""
+
+# Allows a LoadBalancer or NodePort Service with listeners.tcp or listeners.ws, and an Ingress without tlsSecret. Passwords
+# and API keys then cross the network unencrypted, unless the load balancer or the ingress controller terminates TLS.
+allowPlaintext: false
 
 # The address on which nodes listen. Use "[::]" for IPv6 or dual-stack pods.
 bindAddress: 0.0.0.0
@@ -136,7 +140,8 @@ proxyProtocol:
   trusted: []
 
 service:
-  # ClusterIP for in-cluster clients; LoadBalancer or NodePort for external access.
+  # ClusterIP for in-cluster clients; LoadBalancer or NodePort for external access, with tls.enabled and without
+  # listeners.tcp and listeners.ws.
   type: ClusterIP
   annotations: {}
   loadBalancerClass: ""
@@ -156,7 +161,7 @@ service:
   nodePorts: {}
 
 ingress:
-  # An Ingress for MQTT over WebSocket; requires listeners.ws.
+  # An Ingress for MQTT over WebSocket; requires listeners.ws, which a LoadBalancer or NodePort Service then omits.
   enabled: false
   # Addresses or networks of the ingress controller's pods, and of HTTP proxies in front of it. Anything in them can claim
   # any client address. Empty: all these clients have the address of the ingress, also for bans and login throttling.
@@ -167,7 +172,7 @@ ingress:
   # Most controllers close an idle connection after a minute: raise their timeout here above the clients' keep-alive.
   annotations: {}
   host: mqtt.example.org
-  # A secret with the certificate of the host. Empty: no TLS.
+  # A secret with the certificate of the host. Required without allowPlaintext.
   tlsSecret: ""
 
 persistence:
@@ -265,7 +270,7 @@ networkPolicy:
   api: []
 
 metrics:
-  # A ServiceMonitor for the Prometheus operator.
+  # A ServiceMonitor for the Prometheus operator, and a Secret with a token that grants access only to metrics.
   serviceMonitor: false
   # A PrometheusRule with the alerts.
   prometheusRule: false

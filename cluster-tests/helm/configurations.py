@@ -36,6 +36,6 @@ def environment(container: dict, folder: Path) -> dict[str, str]:
 
 
 def make_secrets(folder: Path) -> None:
-    for name in ("join-secret", "api-token"):
+    for name in ("join-secret", "api-token", "metrics-token"):
         (folder / name).write_text(os.urandom(24).hex())
     self_signed_certificate(folder, "rookery")

@@ -29,7 +29,7 @@ VERSIONS = ["1.27", "1.33", "1.37"]
 ADDED_LATER = [
     "commonLabels", "recover", "backup", "test", "extraObjects", "configCheck", "dashboard", "image.registry",
     "auth.users", "auth.usersSecret", "auth.rules", "api.service", "drain.delaySeconds", "streams", "queues",
-    "rebalance", "definitions", "archive",
+    "rebalance", "definitions", "archive", "allowPlaintext",
 ]
 # Rules of checkov that do not apply to an object, by its name without the hash.
 EXEMPT = {
@@ -44,7 +44,11 @@ REFUSED: list[tuple[dict, str]] = [
     ({"replica": 3}, "replica"),
     ({"proxyProtocol": {"enabled": True}}, "trusted"),
     ({"tls": {"enabled": True}}, "existingSecret"),
-    ({"ingress": {"enabled": True}, "listeners": {"ws": False}}, "listeners.ws"),
+    ({"ingress": {"enabled": True, "tlsSecret": "a"}, "listeners": {"ws": False}}, "listeners.ws"),
+    ({"service": {"type": "LoadBalancer"}}, "allowPlaintext"),
+    ({"service": {"type": "NodePort"}, "tls": {"enabled": True, "existingSecret": "a"}}, "listeners.tcp=false"),
+    ({"ingress": {"enabled": True}}, "ingress.tlsSecret"),
+    ({"dashboard": {"ingress": {"enabled": True, "host": "a.example.org"}}}, "dashboard.ingress.tlsSecret"),
     ({"bindAddress": "::"}, "bindAddress"),
     ({"listeners": {"tcp": False, "ws": False}}, "no client could connect"),
     ({"tls": {"enabled": True, "existingSecret": "a", "requireClientCertificate": True}}, "tls.clientCaSecret"),
@@ -92,7 +96,10 @@ ENV = f"{POD} containers rookery env"
 DRAIN = f"{POD} containers rookery lifecycle preStop exec command"
 DASHBOARD = "Ingress rookery-dashboard"
 PROXY = {"proxyProtocol": {"enabled": True, "trusted": ["10.0.0.0/8"]}}
-FORWARDED = {"ingress": {"enabled": True, "trustedProxies": ["10.1.0.0/24", "fd00::/8"]}}
+PLAINTEXT = {"allowPlaintext": True}
+BALANCED = PLAINTEXT | {"service": {"type": "LoadBalancer"}}
+INGRESS = {"ingress": {"enabled": True, "tlsSecret": "a"}}
+FORWARDED = {"ingress": INGRESS["ingress"] | {"trustedProxies": ["10.1.0.0/24", "fd00::/8"]}}
 SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: '{{ .Release.Name }}-more'}, stringData: {a: b}}"
 RULES = ['allow user "rookery" any #', "deny any x"]
 BACKUPS = {"schedules": {"night": "30 2 * * *"}}
@@ -106,7 +113,14 @@ STANDBY = CHAT | {"archive": {"url": "gs://b/p", "standby": True}, "backup": BAC
 # What values lead to: the path of a part of an object, and its value. None: it does not exist. A path continues into
 # strings that contain JSON or TOML, such as the commands of a job.
 MEANINGS: list[tuple[dict | str, str, object]] = [
-    ({"service": {"type": "LoadBalancer"}}, "Service rookery spec externalTrafficPolicy", "Local"),
+    (BALANCED, "Service rookery spec externalTrafficPolicy", "Local"),
+    (BALANCED | INGRESS, "Service rookery spec ports ws port", 8083),
+    ("production", "Service rookery spec ports ws", None),
+    ("production", "Ingress rookery spec rules 0 http paths 0 backend service name", "rookery-ws"),
+    ("production", "Service rookery-ws spec ports ws targetPort", "ws"),
+    ("production", "ServiceMonitor rookery spec endpoints 0 authorization credentials name", "rookery-metrics"),
+    ("production", f"{POD} volumes metrics secret secretName", "rookery-metrics"),
+    ("production", "Job rookery-init-secrets spec template spec containers rookery args -1 2", "--metrics=rookery-metrics"),
     ({"service": {"ports": {"mqtt": 2883}}}, "Service rookery spec ports mqtt port", 2883),
     ({"service": {"nodePorts": {"mqtt": 30883}}}, "Service rookery spec ports mqtt nodePort", 30883),
     ("production", "Certificate rookery spec dnsNames", ["mqtt.example.org"]),
@@ -178,22 +192,22 @@ MEANINGS: list[tuple[dict | str, str, object]] = [
     ({"recover": "dry-run"}, f"{DRY_RUN} containers rookery args 4", "--dry-run"),
     ({}, "StatefulSet rookery spec persistentVolumeClaimRetentionPolicy whenScaled", "Retain"),
     ({}, f"{DRAIN} 3", "--delay=0s"),
-    ({"service": {"type": "LoadBalancer"}}, f"{DRAIN} 3", "--delay=15s"),
-    ({"service": {"type": "LoadBalancer"}, "drain": {"delaySeconds": 0}}, f"{DRAIN} 3", "--delay=0s"),
+    (BALANCED, f"{DRAIN} 3", "--delay=15s"),
+    (BALANCED | {"drain": {"delaySeconds": 0}}, f"{DRAIN} 3", "--delay=0s"),
     ({"drain": {"delaySeconds": 40}}, f"{POD} terminationGracePeriodSeconds", 160),
     ("production", f"{DASHBOARD} spec ingressClassName", "nginx"),
     ("production", f"{DASHBOARD} spec tls 0", {"hosts": ["rookery.example.org"], "secretName": "dashboard"}),
-    ({"dashboard": ANNOTATED}, f"{DASHBOARD} metadata annotations a", "b"),
-    ({"dashboard": ANNOTATED}, f"{DASHBOARD} spec tls", None),
+    (PLAINTEXT | {"dashboard": ANNOTATED}, f"{DASHBOARD} metadata annotations a", "b"),
+    (PLAINTEXT | {"dashboard": ANNOTATED}, f"{DASHBOARD} spec tls", None),
     # There is a suitable test for all listeners.
     ({}, f"{TEST} containers rookery args -3 2", "--url=mqtt://rookery-0.rookery-peers.mqtt.svc:1883"),
     (TLS_ALONE, f"{TEST} containers rookery args -3 2", "--url=mqtts://rookery.mqtt.svc:8883"),
     ("production", f"{TEST} containers rookery args -1 1", "status"),
     ("proxied", f"{TEST} containers rookery args -1 1", "status"),
     (PROXY, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL value", "true"),
-    (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL", None),
-    (PROXY | {"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__TCP__PROXY_PROTOCOL value", "true"),
-    ({"ingress": {"enabled": True}}, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_HEADER", None),
+    (PROXY | INGRESS, f"{ENV} ROOKERY__LISTENERS__WS__PROXY_PROTOCOL", None),
+    (PROXY | INGRESS, f"{ENV} ROOKERY__LISTENERS__TCP__PROXY_PROTOCOL value", "true"),
+    (INGRESS, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_HEADER", None),
     (FORWARDED, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_HEADER value", "x-forwarded-for"),
     (FORWARDED, f"{ENV} ROOKERY__LISTENERS__WS__FORWARDED_TRUSTED value", "10.1.0.0/24,fd00::/8"),
 ]

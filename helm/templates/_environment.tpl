@@ -94,6 +94,10 @@
   value: {{ printf "%s:18083" .Values.bindAddress | quote }}
 - name: ROOKERY__API__TOKEN_FILE
   value: /run/secrets/rookery/api-token
+{{- if .Values.metrics.serviceMonitor }}
+- name: ROOKERY__API__METRICS_TOKEN_FILE
+  value: /run/secrets/metrics/metrics-token
+{{- end }}
 - name: ROOKERY__API__CERT_FILE
   value: /run/secrets/api-tls/tls.crt
 - name: ROOKERY__API__KEY_FILE

@@ -74,6 +74,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- .Values.api.tls.existingSecret | default (printf "%s-api-tls" (include "rookery.name" .)) }}
 {{- end }}
 
+{{/* A Secret of its own, so that Prometheus needs no access to the admin token, and existingSecret no further key. */}}
+{{- define "rookery.metricsSecret" -}}
+{{- printf "%s-metrics" (include "rookery.name" .) }}
+{{- end }}
+
 {{- define "rookery.archiveSecret" -}}
 {{- .Values.archive.existingSecret | default (printf "%s-archive" (include "rookery.name" .)) }}
 {{- end }}
@@ -124,6 +129,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
     defaultMode: 0440
     optional: true
 {{- end }}
+{{- if .Values.metrics.serviceMonitor }}
+- name: metrics
+  secret:
+    secretName: {{ include "rookery.metricsSecret" . }}
+    defaultMode: 0440
+{{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
 {{- end }}
@@ -150,6 +161,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if (.Values.archive | default dict).url }}
 - name: archive-credentials
   mountPath: /run/secrets/archive-credentials
+  readOnly: true
+{{- end }}
+{{- if .Values.metrics.serviceMonitor }}
+- name: metrics
+  mountPath: /run/secrets/metrics
   readOnly: true
 {{- end }}
 {{- with .Values.extraVolumeMounts }}

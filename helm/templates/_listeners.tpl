@@ -12,6 +12,20 @@
 {{- end }}
 {{- end }}
 
+{{/* Not empty if listeners.ws has a Service of its own for the Ingress, because the clients' Service is external. */}}
+{{- define "rookery.hasWsService" -}}
+{{- if and .Values.ingress.enabled (ne .Values.service.type "ClusterIP") (not .Values.allowPlaintext) }}true{{ end }}
+{{- end }}
+
+{{/* The ports of the clients' Service, in the form of rookery.ports. */}}
+{{- define "rookery.servicePorts" -}}
+{{- range include "rookery.ports" . | fromYamlArray }}
+{{- if not (and (eq .name "ws") (include "rookery.hasWsService" $)) }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The environment that configures them. An empty address closes a listener that is open by default. */}}
 {{- define "rookery.listeners" -}}
 {{- if not .Values.listeners.tcp }}
@@ -21,6 +35,11 @@
 {{- if not .Values.listeners.ws }}
 - name: ROOKERY__LISTENERS__WS__BIND
   value: ""
+{{- end }}
+{{- if or .Values.listeners.tcp .Values.listeners.ws }}
+# checks.yaml keeps these listeners inside Kubernetes, unless allowPlaintext is set.
+- name: ROOKERY__AUTH__ALLOW_PLAINTEXT
+  value: "true"
 {{- end }}
 {{- range $port := include "rookery.ports" . | fromYamlArray }}
 {{- $section := printf "ROOKERY__LISTENERS__%s" $port.section }}

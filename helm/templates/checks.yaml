@@ -10,6 +10,18 @@ cluster can check what exists there; others check the values.
 {{- if and $v.tls.enabled $v.tls.requireClientCertificate (not $v.tls.clientCaSecret) }}
 {{- fail "tls.requireClientCertificate needs tls.clientCaSecret, the CA that signs clients' certificates: without it no client would be asked for one" }}
 {{- end }}
+{{- if not $v.allowPlaintext }}
+{{- if ne $v.service.type "ClusterIP" }}
+{{- if or $v.listeners.tcp (and $v.listeners.ws (not $v.ingress.enabled)) (not $v.tls.enabled) }}
+{{- fail (printf "service.type=%s would accept passwords from outside Kubernetes without TLS. Set tls.enabled=true, listeners.tcp=false and, without an ingress, listeners.ws=false. Or set allowPlaintext=true if the load balancer terminates TLS" $v.service.type) }}
+{{- end }}
+{{- end }}
+{{- range $key, $ingress := dict "ingress" $v.ingress "dashboard.ingress" (dig "ingress" dict ($v.dashboard | default dict)) }}
+{{- if and $ingress.enabled $ingress.host (not $ingress.tlsSecret) }}
+{{- fail (printf "%s would accept credentials without TLS. Set %s.tlsSecret, or allowPlaintext=true if the controller has its own certificate" $key $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if and $v.auth.users (not $v.auth.usersSecret) }}
 {{- fail "auth.users needs auth.usersSecret, a Secret with their passwords, keyed by username" }}
 {{- end }}

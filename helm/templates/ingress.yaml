@@ -3,7 +3,8 @@
 {{- if not .Values.listeners.ws }}
 {{- fail "ingress.enabled needs listeners.ws" }}
 {{- end }}
-{{ include "rookery.ingress" (dict "root" . "name" $name "values" .Values.ingress "service" $name "port" "ws"
+{{- $service := include "rookery.hasWsService" . | empty | ternary $name (printf "%s-ws" $name) }}
+{{ include "rookery.ingress" (dict "root" . "name" $name "values" .Values.ingress "service" $service "port" "ws"
     "paths" (dict "/mqtt" "Exact")) }}
 {{- end }}
 {{- $dashboard := dig "ingress" dict (.Values.dashboard | default dict) }}

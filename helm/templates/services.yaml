@@ -1,5 +1,5 @@
 {{- $name := include "rookery.name" . }}
-{{- $ports := include "rookery.ports" . | fromYamlArray }}
+{{- $ports := include "rookery.servicePorts" . | fromYamlArray }}
 # For clients: routes to the nodes that are ready.
 apiVersion: v1
 kind: Service
@@ -36,6 +36,23 @@ spec:
       nodePort: {{ . }}
       {{- end }}
     {{- end }}
+{{- if include "rookery.hasWsService" . }}
+---
+# For the Ingress, which terminates TLS.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-ws
+  labels:
+    {{- include "rookery.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "rookery.selector" . | nindent 4 }}
+  ports:
+    - name: ws
+      port: {{ .Values.service.ports.ws }}
+      targetPort: ws
+{{- end }}
 ---
 # For Prometheus and for operators. Only the dashboard's Ingress exposes it.
 apiVersion: v1

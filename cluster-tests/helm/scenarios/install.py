@@ -102,9 +102,13 @@ def scrape(release: Release) -> None:
     expect_equal("scheme", endpoint["scheme"], "https")
     port, tls = service_port(release, "rookery-api", endpoint["port"]), endpoint["tlsConfig"]
     authority = release.secret(tls["ca"]["secret"]["name"], tls["ca"]["secret"]["key"])
+    credentials = endpoint["authorization"]["credentials"]
+    token = release.secret(credentials["name"], credentials["key"])
     for ordinal in range(3):
         api = Api(release.address(f"rookery-{ordinal}"), port, tls["serverName"], authority)
-        expect_in("rookery_leader", api.get(endpoint["path"]))
+        metrics = api.get(endpoint["path"], token)
+        expect_in("rookery_leader", metrics)
+        expect_equal("omits names", "names are omitted" in metrics, False)
 
 
 def service_port(release: Release, service: str, name: str) -> int:

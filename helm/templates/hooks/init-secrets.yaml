@@ -6,6 +6,9 @@ rendering. So it renders none, and this job creates those that are missing. It c
 {{- if not .Values.existingSecret }}
 {{- $options = append $options (printf "--credentials=%s" (include "rookery.secret" .)) }}
 {{- end }}
+{{- if .Values.metrics.serviceMonitor }}
+{{- $options = append $options (printf "--metrics=%s" (include "rookery.metricsSecret" .)) }}
+{{- end }}
 {{- if not (or .Values.api.tls.existingSecret .Values.api.tls.certManager.issuerRef) }}
 {{- $options = append $options (printf "--certificate=%s" (include "rookery.apiTlsSecret" .)) }}
 {{- range include "rookery.apiNames" . | fromYamlArray }}

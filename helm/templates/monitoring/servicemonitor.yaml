@@ -18,6 +18,10 @@ spec:
     - port: api
       path: /metrics
       scheme: https
+      authorization:
+        credentials:
+          name: {{ include "rookery.metricsSecret" . }}
+          key: metrics-token
       {{- with .Values.metrics.interval }}
       interval: {{ . }}
       {{- end }}

@@ -76,6 +76,9 @@ pub enum ChartCommand {
         /// The name of the Secret for the join secret, the API token and the first user's password.
         #[arg(long, value_name = "NAME")]
         credentials: Option<String>,
+        /// The name of the Secret for the token with which Prometheus scrapes metrics.
+        #[arg(long, value_name = "NAME")]
+        metrics: Option<String>,
         /// The name of the Secret for the API's certificate.
         #[arg(long, value_name = "NAME", requires = "dns_name")]
         certificate: Option<String>,

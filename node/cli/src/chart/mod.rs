@@ -44,8 +44,8 @@ pub fn run(command: ChartCommand) -> Result<(), Failure> {
         ChartCommand::Restore { api, server_name, file } => {
             block_on(restore::run(api.api, server_name, &file))
         }
-        ChartCommand::CreateSecrets { credentials, certificate, dns_name, metadata } => {
-            block_on(secrets::create(credentials, certificate, dns_name, &metadata))
+        ChartCommand::CreateSecrets { credentials, metrics, certificate, dns_name, metadata } => {
+            block_on(secrets::create(credentials, metrics, certificate, dns_name, &metadata))
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::out;
 
 pub(super) async fn create(
     credentials: Option<String>,
+    metrics: Option<String>,
     certificate: Option<String>,
     dns_names: Vec<String>,
     metadata: &str,
@@ -22,6 +23,9 @@ pub(super) async fn create(
     if let Some(name) = credentials {
         let data = json!({ "join-secret": random()?, "api-token": random()?, "password": random()? });
         secrets.push((name, "Opaque", data));
+    }
+    if let Some(name) = metrics {
+        secrets.push((name, "Opaque", json!({ "metrics-token": random()? })));
     }
     if let Some(name) = certificate {
         let made = self_signed(dns_names)
