@@ -26,13 +26,14 @@ const QUEUE_PURGES: usize = 3;
 
 impl World {
     /// Runs the same command on every box of the site, with the CLI of the release that the box runs.
-    pub fn add_bridge(&mut self, release: &Path) {
+    pub fn add_bridge(&mut self, release: &Path, flags: &[&str]) {
         let line = format!(
             "bridge add oslo {} {FILTERS} --prefix site/ --when-full refuse --api {}",
             self.center.bridge_target(),
             self.primary.api()
         );
-        let output = Command::new(release).args(line.split(' ')).output().expect("rookery starts");
+        let output =
+            Command::new(release).args(line.split(' ')).args(flags).output().expect("rookery starts");
         assert!(output.status.success(), "rookery {line}: {output:?}");
         let center_api = self.center.api();
         eventually("the bridge subscribes", AGREE_TIMEOUT, || {
@@ -63,7 +64,7 @@ impl World {
         self.setting_copies = copies;
     }
 
-    /// Loses the site with its archive, and sets up an empty cluster with the same commands.
+    /// Loses the site with its archive, and sets up an empty cluster as its replacement.
     pub fn replace_site(&mut self) {
         self.primary.kill();
         self.stop_clone();
@@ -73,7 +74,7 @@ impl World {
         self.install_primary(Region::spawned(self.primary.cluster.len(), &self.archive, Role::Primary));
         REUSED.into_iter().for_each(|kind| self.recreate(kind));
         command(self.primary.api(), ADD_COMMAND_STREAM);
-        self.add_bridge(&binary());
+        self.add_bridge(&binary(), &["--replaces"]);
         self.load.direct_to(self.primary.cluster.mqtt_all());
 
         let backlog = self.delivered_before(ended_ms)..=ended_ms;

@@ -103,7 +103,7 @@ impl World {
         let kinds = REUSED.into_iter().chain([Kind::BridgeUp, Kind::BridgeDown]).chain(optional);
         world.sinks = kinds.map(|kind| Sink::create(kind, at, &world.hook)).collect();
         world.retain_setting();
-        world.add_bridge(&release);
+        world.add_bridge(&release, &[]);
         world.load.direct_to(world.primary.cluster.mqtt_all());
         world.checkpoint(Consumers::Offline);
         assert!(world.violations.is_empty(), "before the first step: {:?}", world.violations);

@@ -46,21 +46,21 @@ impl Center {
     }
 
     /// A new site, and a device there that subscribes to commands. Only the fallback address leads to the center.
-    fn add_site(&self) -> (Cluster, Client) {
+    fn add_site(&self, flags: &str) -> (Cluster, Client) {
         let site = Cluster::start_with(1, &self.secrets.config());
         run(site.api(1), "stream add commands cmd/#", "");
         let device = subscriber(site.mqtt(1), &Options::v5("device"), "cmd/#", 1);
         let url = format!("mqtts://site:${{secret.database}}@{}", site.api(1));
         let options = format!("--with ca=ca --with fallback={}", self.cable.address());
         let filters = "--up plant/# --prefix s/ --when-full refuse --down cmd/#";
-        run(site.api(1), &format!("bridge add s {url} {options} {filters}"), "");
+        run(site.api(1), &format!("bridge add s {url} {options} {filters}{flags}"), "");
         (site, device)
     }
 
     /// As [`Self::add_site`], once messages pass in both directions.
     fn link_site(&mut self) -> (Cluster, Client) {
         self.backend.retain("cmd/hello", "hello", 1).expect("PUBACK");
-        let (site, mut device) = self.add_site();
+        let (site, mut device) = self.add_site("");
         assert_eq!(next(&mut device), "hello");
         publish(&mut device, "plant/hello/0", 0..1);
         drain(&site);
@@ -74,6 +74,11 @@ impl Center {
     fn stored(&self) -> u64 {
         get(self.cluster.api(1), "streams/all")["messages"].as_u64().expect("a count")
     }
+}
+
+/// Reads all commands that a site has received.
+fn read_commands(site: &Cluster) -> Client {
+    subscriber(site.mqtt(1), &Options::v5("reader"), "$stream/commands@earliest", 1)
 }
 
 #[track_caller]
@@ -114,7 +119,7 @@ fn lost_acknowledgements_and_a_crash_repeat_nothing_in_either_direction() {
     site.restart(1);
     center.cable.set_cut(false);
     publish(&mut center.subscribe("unused"), "cmd/valve", 1..2);
-    let mut commands = subscriber(site.mqtt(1), &Options::v5("reader"), "$stream/commands@earliest", 1);
+    let mut commands = read_commands(&site);
     assert_eq!(commands.texts(3, ARRIVES).expect("the commands"), ["hello", "0", "1"]);
     drain(&site);
     assert_eq!(center.stored(), 2);
@@ -228,23 +233,52 @@ fn retained_changes_at_qos_0_survive_an_outage() {
 }
 
 #[test]
-fn a_replacement_gets_the_queued_commands_and_a_live_namesake_takes_none() {
+fn a_namesake_takes_no_queued_commands() {
     let mut center = Center::start(Duration::ZERO);
-    let (mut old, _) = center.link_site();
-    center.backend.retain("cmd/hello", "", 1).expect("PUBACK");
-    old.kill9(1);
+    let (mut first, _) = center.link_site();
+    first.kill9(1);
     publish(&mut center.backend, "cmd/valve", 0..5);
-    let (replacement, mut device) = center.add_site();
-    while next(&mut device) != "0" {}
-    receive(&mut device, 1..5);
+    let (namesake, mut other_device) = center.add_site("");
+    assert_eq!(next(&mut other_device), "hello");
 
-    let (namesake, mut other_device) = center.link_site();
-    assert_eq!(next(&mut device), "hello");
+    first.restart(1);
     publish(&mut center.backend, "cmd/valve", 5..10);
-    for (site, device) in [(&replacement, &mut device), (&namesake, &mut other_device)] {
-        receive(device, 5..10);
-        publish(device, "plant/oven/1", 0..5);
+    receive(&mut other_device, 5..10);
+    let mut device = read_commands(&first);
+    while next(&mut device) != "0" {}
+    receive(&mut device, 1..10);
+    for site in [&first, &namesake] {
+        publish(&mut connect(site.mqtt(1), &Options::v5("oven")), "plant/oven/1", 0..5);
         drain(site);
     }
-    assert_eq!(center.stored(), 12);
+    assert_eq!(center.stored(), 11);
+}
+
+#[test]
+fn a_declared_replacement_gets_the_queued_commands_and_cannot_take_them_back() {
+    let mut center = Center::start(Duration::ZERO);
+    let (mut lost, _) = center.link_site();
+    lost.kill9(1);
+    publish(&mut center.backend, "cmd/valve", 0..5);
+    let (mut second, mut device) = center.add_site(" --replaces");
+    while next(&mut device) != "0" {}
+    center.backend.retain("cmd/hello", "linked", 1).expect("PUBACK");
+    while next(&mut device) != "linked" {}
+    second.node(1).stop();
+
+    publish(&mut center.backend, "cmd/valve", 5..6);
+    let (mut third, mut device) = center.add_site(" --replaces");
+    while next(&mut device) != "5" {}
+    third.kill9(1);
+    publish(&mut center.backend, "cmd/valve", 6..7);
+    center.backend.retain("cmd/hello", "again", 1).expect("PUBACK");
+
+    second.restart(1);
+    let mut reader = read_commands(&second);
+    let received: Vec<_> =
+        std::iter::repeat_with(|| next(&mut reader)).take_while(|text| text != "again").collect();
+    assert!(received.iter().all(|text| text != "6"), "{received:?}");
+    third.restart(1);
+    let mut reader = read_commands(&third);
+    while next(&mut reader) != "6" {}
 }

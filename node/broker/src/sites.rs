@@ -10,7 +10,7 @@ use session::{AckTicket, Cause, Conn, ConnectRequest, LinkPhase, Reason, SiteLin
 use site_link::seal::{Content, Sealer};
 use site_link::{
     Accept, CONTROL_TOPIC, Context, Decoded, Decoder, EXPIRED, Frame as _, Malformed, Notice, Offer, Origin,
-    Position, Release, Request, report_topic, stable_hash,
+    Position, Release, Request, declares_replacement, report_topic, stable_hash,
 };
 use state::{Command, DropReason, LinkedPublish, Outcome, SessionChoice, SiteCommand, SiteKey, SiteSync};
 
@@ -86,9 +86,9 @@ impl SiteLinks {
         }
         let (mut client_id, mut choice) = {
             let state = self.node.state();
-            state
-                .sites()
-                .choose_session(&site, &offer, request.client_id, |id| state.sessions().has_session(id))
+            let replaces = declares_replacement(request.user_properties);
+            let has_session = |id: &str| state.sessions().has_session(id);
+            state.sites().choose_session(&site, &offer, replaces, request.client_id, has_session)
         };
         if choice != SessionChoice::Requested && !may_claim(&client_id) {
             client_id = request.client_id.into();

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 /// The user property of CONNECT and CONNACK that negotiates a link. An incompatible protocol takes another name.
 const HANDSHAKE_PROPERTY: &str = "rookery-link";
+/// The user property of CONNECT by which a site declares that it replaces a lost one. It is not a member of [`Offer`], whose
+/// layout is fixed by the center's log.
+const REPLACES_PROPERTY: &str = "rookery-link-replaces";
 /// The topic of requests and notices. It is reserved, so no client can forge a notice.
 pub const CONTROL_TOPIC: &str = "$SYS/link";
 /// The center's acknowledgement of a message that expired in transit.
@@ -50,13 +53,23 @@ pub struct Offer {
     pub instance: u64,
     /// See [`Offer::digests`].
     pub filters: Vec<u32>,
-    /// The site may take over the session of the cluster that it replaces.
+    /// The site may use the session of another cluster: one that it has adopted, or that it [replaces](declare_replacement).
     pub may_adopt: bool,
     /// Another instance has defended this session, so the site asks for its own.
     pub yields: bool,
     /// The site was [diverted](Accept::is_diverted) before, and its commands are in that session.
     pub is_diverted: bool,
     pub progress: Progress,
+}
+
+/// Appends the user property that asks for the session of the site's predecessor.
+pub fn declare_replacement(properties: &mut Vec<u8>) {
+    // Both strings are short.
+    let _ = encode::user_property(properties, REPLACES_PROPERTY, "true");
+}
+
+pub fn declares_replacement(properties: UserProperties<'_>) -> bool {
+    properties.iter().any(|(name, _)| name == REPLACES_PROPERTY)
 }
 
 /// How far a client has come. It goes back only if its memory was rolled back or cloned, with a running virtual machine.

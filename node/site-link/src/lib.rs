@@ -12,7 +12,7 @@ mod uplink;
 pub use clock::RemoteClock;
 pub use frames::{
     Accept, Annotation, CONTROL_TOPIC, EXPIRED, Frame, Malformed, Notice, Offer, Position, Progress,
-    Received, Release, Request, Role, Scope,
+    Received, Release, Request, Role, Scope, declare_replacement, declares_replacement,
 };
 pub use report::{BacklogReport, report_topic};
 pub use uplink::{Context, Decoded, Decoder, Encoder, Origin, add_marks};

@@ -27,6 +27,9 @@ pub struct BridgeArgs {
     /// Receive central messages that match this filter. Repeatable.
     #[arg(long, value_name = "FILTER")]
     pub down: Vec<String>,
+    /// This cluster replaces a lost site of the same name and user, and takes the commands that are queued for it.
+    #[arg(long, requires = "down")]
+    pub replaces: bool,
     /// What to do when an outage has filled `flows.buffer_bytes`. Required with --up.
     #[arg(long, value_enum, requires = "up")]
     pub when_full: Option<WhenFull>,

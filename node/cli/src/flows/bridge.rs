@@ -144,6 +144,7 @@ fn definitions(args: &BridgeArgs, urgent: &[String]) -> Result<Vec<(String, Defi
         let shared =
             with.iter().filter(|(option, _)| up.is_empty() || CONNECTION_OPTIONS.contains(&&**option));
         set_options(&mut definition.from_with, shared.cloned().collect());
+        definition.from_with.extend(args.replaces.then(|| ("replaces".to_owned(), "true".to_owned())));
         flows.push((format!("{name}-down"), definition));
     }
     for (name, definition) in &flows {

@@ -48,6 +48,8 @@ struct Accepted {
 
 pub struct SiteEnd {
     offer: Offer,
+    /// Set until the center has recorded the session. A site that is replaced in turn must not take it back.
+    replaces: bool,
     sealer: Arc<Sealer>,
     /// Goes with the next sync, which precedes the next message.
     release: Release,
@@ -79,7 +81,13 @@ impl SiteEnd {
             yields: false,
             progress: Progress { history: env::random_u64(), ..Progress::default() },
         };
-        Some(Self { offer, sealer: context.sealer.clone()?, release: Release::NOTHING, accepted: None })
+        Some(Self {
+            offer,
+            replaces: false,
+            sealer: context.sealer.clone()?,
+            release: Release::NOTHING,
+            accepted: None,
+        })
     }
 
     /// See [`Offer::is_diverted`].
@@ -91,8 +99,15 @@ impl SiteEnd {
         self.offer.is_diverted = true;
     }
 
+    pub fn declare_replacement(&mut self) {
+        self.replaces = true;
+    }
+
     pub fn write_offer(&self, properties: &mut Vec<u8>) {
         self.offer.write_handshake(properties);
+        if self.replaces {
+            site_link::declare_replacement(properties);
+        }
     }
 
     /// `dialed_ms`: when the connection attempt began.
@@ -182,6 +197,7 @@ impl SiteEnd {
     pub fn synced(&mut self, clock_ms: u64, uplink: &mut Uplink) {
         let Some(Accepted { phase, samples_left, .. }) = &mut self.accepted else { return };
         let Phase::Syncing { since_ms, .. } = *phase else { return };
+        self.replaces = false;
         uplink.is_suspended = false;
         uplink.clock.refine(RemoteClock::sample(since_ms, clock_ms, env::boot_ms()));
         let is_precise = uplink.clock.error_ms(env::boot_ms()) <= CLOCK_ERROR_MAX_MS;

@@ -30,7 +30,7 @@ use crate::{BadTarget, Content, Context, Options, Provenance};
 /// How long to wait for messages.
 const MOMENT: Duration = Duration::from_millis(500);
 /// Options of all brokers; those with TLS have more.
-const KNOWN: [&str; 6] = ["client_id", "version", "fallback", "link", "qos", "timeout_ms"];
+const KNOWN: [&str; 7] = ["client_id", "version", "fallback", "link", "replaces", "qos", "timeout_ms"];
 
 struct Topics {
     broker: Arc<Broker>,
@@ -38,6 +38,8 @@ struct Topics {
     identity: Identity,
     filters: Vec<Box<str>>,
     qos: QoS,
+    /// Whether the flow's first connection asks for the session of a lost site.
+    replaces: bool,
     /// How long the broker may take for an answer.
     patience: Duration,
     hops: Hops,
@@ -69,6 +71,12 @@ pub fn source(
         Some("0") => QoS::AtMostOnce,
         Some(_) => return Err(BadTarget::option("qos", "expected 0, 1 or 2")),
     };
+    let replaces = options.parsed::<bool>("replaces")?.unwrap_or(false);
+    if replaces && (!broker.offers_link || broker.has_fixed_client_id()) {
+        let what =
+            "requires a site link and the default client ID: set only client_id, to that of the lost site";
+        return Err(BadTarget::option("replaces", what));
+    }
     let patience = Duration::from_millis(options.number("timeout_ms", 30_000, 10..=600_000)? as u64);
     let mut known = KNOWN.to_vec();
     if broker.is_encrypted() {
@@ -83,6 +91,7 @@ pub fn source(
         context: context.clone(),
         filters: filters.to_vec(),
         qos,
+        replaces,
         patience,
         name: env::random_u64(),
         resumed: None,
@@ -102,10 +111,10 @@ impl Topics {
             if self.context.site.is_some() {
                 session.serve_site(|| SiteEnd::new(&self.broker, &self.context, &self.filters));
             }
-            if let Some(site) = &mut session.site
-                && self.resumed.as_ref().is_some_and(|resumed| resumed.is_diverted)
-            {
-                site.stay_diverted();
+            match (&mut session.site, &self.resumed) {
+                (Some(site), Some(resumed)) if resumed.is_diverted => site.stay_diverted(),
+                (Some(site), None) if self.replaces => site.declare_replacement(),
+                _ => {}
             }
             session.attach(|echoes| {
                 let mut reader =

@@ -157,11 +157,13 @@ impl Sites {
         endpoints < SITE_ENDPOINTS_PER_NAME && (self.by_client.len() < free || own() < free)
     }
 
-    /// The client ID for a connection that has asked for `requested`.
+    /// The client ID for a connection that has asked for `requested`. `replaces`: an operator has declared that its
+    /// cluster replaces another.
     pub fn choose_session(
         &self,
         key: &SiteKey,
         offer: &Offer,
+        replaces: bool,
         requested: &str,
         has_session: impl Fn(&str) -> bool,
     ) -> (Arc<str>, SessionChoice) {
@@ -178,7 +180,9 @@ impl Sites {
             !filters.is_empty() && filters.iter().all(|filter| offer.filters.contains(filter))
         };
         let predecessor = match (inbound.next(), inbound.next()) {
-            (Some(only), None) if only.cluster != cluster && is_wanted(&only.filters) => Some(only),
+            (Some(only), None) if replaces && only.cluster != cluster && is_wanted(&only.filters) => {
+                Some(only)
+            }
             _ => None,
         };
         let is_defended = |holder: &Endpoint| offer.yields && holder.instance != offer.instance;

@@ -27,11 +27,15 @@ fn offer(cluster: &str, instance: u64) -> Offer {
     }
 }
 
-/// Connects and attaches, asking for the name of the cluster as the client ID.
+/// Connects and attaches, asking for the name of the cluster as the client ID. A cluster with an uppercase name is declared a
+/// replacement.
 fn link(rig: &mut Rig, user: &str, offer: Offer) -> SiteSync {
     let site = key(user);
     let has_session = |client: &str| rig.state.sessions().has_session(client);
-    let (client, choice) = rig.state.sites().choose_session(&site, &offer, &offer.cluster, has_session);
+    let replaces = offer.cluster.starts_with(char::is_uppercase);
+    let offer = Offer { cluster: offer.cluster.to_lowercase(), ..offer };
+    let (client, choice) =
+        rig.state.sites().choose_session(&site, &offer, replaces, &offer.cluster, has_session);
     let (incarnation, _) = rig.claim(1, persistent(&client));
     let connection = SiteSync {
         site,
@@ -131,18 +135,22 @@ fn a_refusal_holds_its_key_until_a_later_attempt_or_a_release() {
 }
 
 #[test]
-fn only_a_replacement_adopts_a_session_and_a_conflict_needs_two_live_sites() {
+fn only_a_declared_replacement_adopts_a_session_and_a_conflict_needs_two_live_sites() {
     for (offers, clients, is_conflict) in [
         (vec![offer("a", 2)], "a", false),
         (vec![Offer { is_diverted: true, ..offer("a", 2) }], "a-twin", false),
-        (vec![Offer { filters: vec![1, 0], ..offer("b", 2) }], "a", false),
+        (vec![offer("b", 2)], "b", false),
+        (vec![offer("b", 2), offer("a", 1)], "b a", true),
+        (vec![Offer { filters: vec![1, 0], ..offer("B", 2) }], "a", false),
         (vec![Offer { yields: true, ..offer("a", 1) }], "a", false),
         (vec![Offer { yields: true, ..offer("a", 2) }], "a-twin", true),
-        (vec![offer("b", 2), offer("b", 3), offer("c", 4)], "a a a", false),
-        (vec![offer("b", 2), offer("a", 1), offer("b", 3)], "a a-twin a", true),
-        (vec![Offer { yields: true, ..offer("b", 2) }, offer("b", 3), offer("c", 4)], "b b c", true),
-        (vec![Offer { filters: vec![1], ..offer("b", 2) }, offer("b", 2)], "b b", false),
-        (vec![Offer { may_adopt: false, ..offer("b", 2) }, offer("a", 1)], "b a", true),
+        (vec![offer("B", 2), offer("b", 3), offer("C", 4)], "a a a", false),
+        (vec![offer("B", 2), offer("c", 3)], "a c", false),
+        (vec![offer("B", 2), offer("C", 3), offer("b", 4)], "a a b", false),
+        (vec![offer("B", 2), offer("a", 1), offer("b", 3)], "a a-twin a", true),
+        (vec![Offer { yields: true, ..offer("B", 2) }, offer("b", 3), offer("C", 4)], "b b c", true),
+        (vec![Offer { filters: vec![1], ..offer("B", 2) }, offer("B", 2)], "b b", false),
+        (vec![Offer { may_adopt: false, ..offer("B", 2) }, offer("a", 1)], "b a", true),
     ] {
         let mut rig = Rig::new(1);
         link(&mut rig, "ann", offer("a", 1));
