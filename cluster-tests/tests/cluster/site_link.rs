@@ -11,7 +11,7 @@ use cluster_tests::mqtt::{Client, Options, Prop, Props, prop};
 use cluster_tests::servers::PASSWORD;
 use cluster_tests::wait::eventually;
 
-use crate::flows::{ARRIVES, Secrets, status};
+use crate::flows::{ARRIVES, Secrets, flow, status};
 use crate::site_bridge::{count, drain, run};
 use crate::streams::{get, subscriber};
 
@@ -230,6 +230,60 @@ fn retained_changes_at_qos_0_survive_an_outage() {
         let mut reader = subscriber(site.mqtt(1), &Options::v5("reader"), "cmd/#", 1);
         (next(&mut reader) == "new" && reader.quiet().expect("a connection")).then_some(())
     });
+}
+
+/// Sends a request to `responder`, and returns the Response Topic that it sees.
+#[track_caller]
+fn response_topic(
+    requester: &mut Client,
+    responder: &mut Client,
+    topic: &str,
+    reply_to: &str,
+) -> Option<String> {
+    let props = Props::default().with(prop::RESPONSE_TOPIC, Prop::Str(reply_to.into()));
+    assert!(requester.publish_with(topic, "request", 1, false, props).expect("PUBACK") < 0x80);
+    responder.recv(ARRIVES).expect("the request").props.text(prop::RESPONSE_TOPIC).map(str::to_owned)
+}
+
+#[test]
+fn a_response_topic_leads_only_where_its_sender_has_access() {
+    let mut center = Center::start(Duration::ZERO);
+    let (site, _) = center.link_site();
+    for (cluster, user, rule) in [
+        (&site, "sensor", "any plant/sensor/# inbox/# cmd/$reply/#"),
+        (&site, "door", "any #"),
+        (&center.cluster, "app", "any cmd/ask s/plant/app/# plant/#"),
+    ] {
+        run(cluster.api(1), &format!("users add {user}"), PASSWORD);
+        run(cluster.api(1), &format!("rules add allow user {user} {rule}"), "");
+    }
+    let login = |user: &str| Options::v5(user).user(user, PASSWORD);
+    let mut sensor = connect(site.mqtt(1), &login("sensor"));
+    let mut door = subscriber(site.mqtt(1), &login("door"), "cmd/ask", 1);
+    let mut service = center.subscribe("s/plant/sensor/#");
+
+    let address =
+        response_topic(&mut door, &mut service, "plant/sensor/1", "doors/front").expect("an address");
+    assert!(response_topic(&mut sensor, &mut service, "plant/sensor/1", "inbox/1").is_some());
+    for reply_to in ["doors/front", "cmd/valve", &address] {
+        assert_eq!(response_topic(&mut sensor, &mut service, "plant/sensor/1", reply_to), None, "{reply_to}");
+    }
+
+    let mut app = connect(center.cluster.mqtt(1), &login("app"));
+    for (reply_to, seen) in
+        [("s/plant/app/1", Some("plant/app/1")), ("s/plant/oven/1", None), ("plant/oven/1", None)]
+    {
+        assert_eq!(response_topic(&mut app, &mut door, "cmd/ask", reply_to).as_deref(), seen, "{reply_to}");
+    }
+
+    let sql = r#"SELECT pub_props.'Response-Topic' AS reply FROM "inbox/echo""#;
+    flow(site.api(1), &["add", "echo", sql, "--to", "topic:${reply}"]);
+    door.subscribe(&[("+/front", 1)]).expect("SUBACK");
+    for reply_to in ["doors/front", "inbox/front"] {
+        let props = Props::default().with(prop::RESPONSE_TOPIC, Prop::Str(reply_to.into()));
+        sensor.publish_with("inbox/echo", "unlock", 1, false, props).expect("PUBACK");
+    }
+    assert_eq!(door.recv(ARRIVES).expect("a response").topic, "inbox/front");
 }
 
 #[test]

@@ -100,11 +100,11 @@ impl Broker {
         let node = LocalNode::new(services, &index);
         let observers = Observers::new(config.events);
         let log_ins = Arc::default();
-        let stamps = SenderStamps::new(&node);
         let backlogs = Backlogs::new(&node, store, peers, config.backlog);
         let quotas = QuotaEnforcer::new(&node);
         let admission = StateAdmission::new(&node, &index, &quotas);
         let acl = Acl::new(&node, &observers, config.permissions);
+        let stamps = SenderStamps::new(&node, &acl);
         let gate = LeaseGate::new(&node, config.lease_loss);
         let queues = SessionQueues::new(&node, &acl, &index, &backlogs, config.sharing.redeliver_refused);
         let consumers = Consumers::new(&node, &backlogs);

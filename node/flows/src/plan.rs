@@ -13,6 +13,7 @@ use sql::{Statement, Value};
 
 use super::definition::filters;
 use super::inflow::Inlet;
+use super::responses::without_denied_response;
 use super::tenancy::{localize, split_name};
 use super::topology::{Direction, Route, Topology};
 use super::{
@@ -184,7 +185,8 @@ impl Plan {
     /// A message or event as the flow sees it.
     pub fn view<'a>(&self, arrival: &'a Arrival) -> Cow<'a, Arrival> {
         let tenant = self.tenant.as_ref().filter(|_| self.inlet.is_none());
-        tenant.map_or(Cow::Borrowed(arrival), |tenant| Cow::Owned(localize(tenant, arrival)))
+        let local = tenant.map_or(Cow::Borrowed(arrival), |tenant| Cow::Owned(localize(tenant, arrival)));
+        without_denied_response(local)
     }
 
     /// What is known about the path of a message. `arrival` is its [view](Self::view), and `fields` are those of that.

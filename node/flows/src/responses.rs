@@ -1,12 +1,17 @@
-//! Translates Response Topics across a site bridge that has a prefix.
+//! Keeps Response Topics from steering flows, and translates them across a site bridge that has a prefix.
 //!
 //! A central requester names a topic below the prefix, so the prefix is removed on the way down. A requester at the site
 //! names a local topic, which is replaced by a return address below an inbound filter: `BASE/$reply/SITE/TAG/TOPIC`. `TAG`
 //! authenticates `TOPIC`, or the center could publish to any topic of the site.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use connectors::{Item, Sealer, authentication_tag};
 use mqtt::{Properties, Property, encode, topic};
+use session::stamps::{RESPONSE_DENIED, is_response_denied, response_topic};
 
+use crate::Arrival;
 use crate::plan::Plan;
 use crate::topology::{Direction, Route, Topology};
 
@@ -22,6 +27,17 @@ pub(crate) enum Misaddressed {
 
 pub(crate) const BAD_TAG: &str =
     "this site did not issue that Response Topic: respond to the Response Topic of the request, unchanged";
+
+/// Hides a Response Topic that its sender has no access to. Flows are not subject to the ACL, so they would publish there on
+/// the sender's behalf.
+pub(crate) fn without_denied_response(arrival: Cow<'_, Arrival>) -> Cow<'_, Arrival> {
+    if !is_response_denied(arrival.message.properties()) {
+        return arrival;
+    }
+    let properties = with_response_topic(arrival.message.properties(), None);
+    let message = Arc::new(arrival.message.with_properties(&properties));
+    Cow::Owned(Arrival { message, ..arrival.into_owned() })
+}
 
 pub(crate) struct ResponseRouter<'a> {
     flow: &'a str,
@@ -48,12 +64,14 @@ impl<'a> ResponseRouter<'a> {
 
     /// Rewrites the Response Topic of a request, and the topic of a response.
     pub fn translate(&self, item: &mut Item) -> Result<(), Misaddressed> {
-        let translated = response_topic(&item.properties).and_then(|name| match self.route.direction {
-            Direction::Inbound => self.without_prefix(name),
-            Direction::Outbound => self.return_address(name),
-        });
-        if let Some(properties) = translated.and_then(|name| with_response_topic(&item.properties, &name)) {
-            item.properties = properties.into();
+        if let Some(name) = response_topic(&item.properties) {
+            let translated = match self.route.direction {
+                Direction::Inbound => self.without_prefix(name),
+                Direction::Outbound => self.return_address(name),
+            };
+            if translated.is_some() || self.would_stray(name) {
+                item.properties = with_response_topic(&item.properties, translated.as_deref()).into();
+            }
         }
         if self.route.direction == Direction::Inbound
             && let Some([site, tag, local]) = parse_return_address(&item.topic)
@@ -71,11 +89,20 @@ impl<'a> ResponseRouter<'a> {
         Ok(())
     }
 
-    fn find_in_bridge(
-        &self,
-        direction: Direction,
-        visit: impl Fn(&Route) -> Option<String>,
-    ) -> Option<String> {
+    /// Whether the bridge would bring a response to this untranslated topic back under another name, which nobody has
+    /// checked against the requester's permissions.
+    fn would_stray(&self, name: &str) -> bool {
+        let back = match self.route.direction {
+            Direction::Inbound => Direction::Outbound,
+            Direction::Outbound => Direction::Inbound,
+        };
+        let renames =
+            |route: &Route| (route.prefix.as_deref() != Some("") && route.selects(name)).then_some(());
+        self.find_in_bridge(back, renames).is_some()
+            || parse_return_address(name).is_some_and(|[site, ..]| site == self.site_level())
+    }
+
+    fn find_in_bridge<T>(&self, direction: Direction, visit: impl Fn(&Route) -> Option<T>) -> Option<T> {
         self.topology.find(self.flow, direction, |route| {
             if route.site == self.route.site { visit(route) } else { None }
         })
@@ -137,19 +164,17 @@ fn parse_return_address(name: &str) -> Option<[&str; 3]> {
     (is_hex(site, 8) && is_hex(tag, 16)).then_some([site, tag, local])
 }
 
-fn response_topic(properties: &[u8]) -> Option<&str> {
-    Properties::new(properties).find_map(|property| match property {
-        Property::ResponseTopic(name) => Some(name),
-        _ => None,
-    })
-}
-
-fn with_response_topic(properties: &[u8], name: &str) -> Option<Vec<u8>> {
+/// Replaces or removes the Response Topic.
+fn with_response_topic(properties: &[u8], name: Option<&str>) -> Vec<u8> {
     let mut rewritten = Vec::new();
-    for property in Properties::new(properties) {
-        let is_replaced = matches!(property, Property::ResponseTopic(_));
-        encode::property(&mut rewritten, if is_replaced { Property::ResponseTopic(name) } else { property })
-            .ok()?;
+    let kept = Properties::new(properties).filter_map(|property| match property {
+        Property::ResponseTopic(_) => name.map(Property::ResponseTopic),
+        Property::UserProperty(RESPONSE_DENIED, _) => None,
+        other => Some(other),
+    });
+    for property in kept {
+        // It was decoded from this form, or is a valid topic name, so it fits.
+        let _ = encode::property(&mut rewritten, property);
     }
-    Some(rewritten)
+    rewritten
 }

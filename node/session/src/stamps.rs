@@ -1,7 +1,8 @@
 //! Sender stamps: user properties that name the authenticated publisher of a message.
 //!
 //! Their names are reserved. They are removed from everything that enters the cluster, on every topic and whatever the
-//! configuration, because flows and dead letters carry properties from one topic to another.
+//! configuration, because flows and dead letters carry properties from one topic to another. [`RESPONSE_DENIED`] is kept
+//! instead: forging it only harms the sender.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,6 +13,9 @@ use util::settings::written_setting;
 /// The authenticated user. Absent for an anonymous client.
 pub const USERNAME: &str = "rookery-username";
 pub const CLIENT_ID: &str = "rookery-clientid";
+/// Marks a message whose sender may neither subscribe nor publish to its Response Topic. Only the sender's node can tell, and a
+/// flow may read the message much later, or in another cluster.
+pub const RESPONSE_DENIED: &str = "rookery-response-denied";
 
 /// A topic filter whose messages are stamped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +109,17 @@ pub fn append_renamed(out: &mut Vec<u8>, properties: Properties<'_>, is_reserved
             _ => encode::property(out, property),
         };
     }
+}
+
+pub fn response_topic(properties: &[u8]) -> Option<&str> {
+    Properties::new(properties).find_map(|property| match property {
+        Property::ResponseTopic(name) => Some(name),
+        _ => None,
+    })
+}
+
+pub fn is_response_denied(properties: &[u8]) -> bool {
+    Properties::new(properties).any(|property| matches!(property, Property::UserProperty(RESPONSE_DENIED, _)))
 }
 
 /// The user who published a message, if it is stamped.
