@@ -163,8 +163,7 @@ section! {
         /// The password itself, intended for the environment variable ROOKERY__AUTH__DATABASE__PASSWORD.
         #[applies(NewConnections)]
         password: Option<Password> = None;
-        /// PEM file with the CA certificates for the database server. Empty: the system trust store, if the URL
-        /// enables verification.
+        /// PEM file with the CA certificates for the database server. Empty: the system trust store.
         #[applies(NewConnections)]
         ca_file: Option<PathBuf> = None;
         /// PEM file with a client certificate for the database.

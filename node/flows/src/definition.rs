@@ -377,8 +377,7 @@ impl Definition {
                 )
             }
             None => {
-                let target = Target { url: self.to.clone(), options: self.with.clone() };
-                let connector = connectors::connector(&target, name, columns).map_err(|error| {
+                let connector = connectors::connector(&self.target(), name, columns).map_err(|error| {
                     let field =
                         if error.part == "url" { "to".to_owned() } else { format!("with.{}", error.part) };
                     BadFlow { field, what: error.what, at: None }

@@ -30,6 +30,7 @@ mod schemas;
 mod shares;
 mod site;
 mod sparkplug;
+mod sslmode;
 mod stall;
 mod status;
 mod tap;

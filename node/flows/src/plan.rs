@@ -94,7 +94,7 @@ impl Plan {
         } = around;
         let (sealer, secrets, reach) = (sealer.clone(), secrets.clone(), reach.clone());
         let (node, cluster, files) = (node.clone(), cluster.clone(), files.clone());
-        let read = serde_json::from_str::<Definition>(text).map_err(|error| error.to_string());
+        let read = Definition::from_text(text).map_err(|error| error.to_string());
         let context = Arc::new(Context {
             flow,
             node,

@@ -155,7 +155,8 @@ fn queue(name: &str, spec: &mut QueueSpec) -> Validation {
         .check()?)
 }
 
-fn flow(name: &str, definition: &flows::Definition) -> Validation {
+fn flow(name: &str, definition: &mut flows::Definition) -> Validation {
+    definition.canonicalize();
     definition.check(name)?;
     if definition.to_text().len() > FLOW_BYTES_MAX {
         return Err(format!("exceeds {FLOW_BYTES_MAX} bytes as JSON: split it into several flows").into());

@@ -6,7 +6,6 @@ mod statement;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use auth::BadSetting;
@@ -44,11 +43,6 @@ pub trait Driver: Sized + Send + 'static {
         endpoint: &Self::Endpoint,
         context: &Arc<Context>,
     ) -> impl Future<Output = Result<Self, String>> + Send;
-
-    /// Whether the connection is not encrypted although the URL does not ask for that.
-    fn is_plaintext_fallback(&self) -> bool {
-        false
-    }
 
     fn query(
         &mut self,
@@ -91,7 +85,6 @@ struct Pool<D: Driver> {
     idle: Mutex<Vec<D>>,
     redactor: Redactor,
     timeout: Duration,
-    has_warned: AtomicBool,
 }
 
 struct Configured<Q> {
@@ -111,6 +104,12 @@ impl<D: Driver> Pool<D> {
         // The messages are written for flows, whose URLs name a secret.
         let endpoint =
             endpoint.map_err(|error| BadSetting::new("url", error.what.replace(":${secret.NAME}", "")))?;
+        if target.ignores_ca() {
+            return Err(BadSetting::new(
+                "ca_file",
+                "has no effect with the URL's sslmode: remove one of them",
+            ));
+        }
         if config.user_query.is_none() {
             return Err(BadSetting::new(
                 Query::User.key(),
@@ -139,7 +138,6 @@ impl<D: Driver> Pool<D> {
             idle: Mutex::default(),
             redactor,
             timeout,
-            has_warned: AtomicBool::new(false),
         }))
     }
 
@@ -190,14 +188,10 @@ impl<D: Driver> Pool<D> {
     }
 
     async fn connect(&self) -> Result<D, String> {
-        let connection = D::connect(&self.endpoint, &self.context).await?;
-        if connection.is_plaintext_fallback() && !self.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "the connection to auth.database.url is not encrypted: enable TLS on the server, or add \
-                 ?sslmode=disable to the URL to accept that"
-            );
-        }
-        Ok(connection)
+        // The messages are written for flows.
+        D::connect(&self.endpoint, &self.context)
+            .await
+            .map_err(|why| why.replace("the option ca", "auth.database.ca_file"))
     }
 
     /// What has broken one connection has probably broken all, and each would cost another login its timeout.

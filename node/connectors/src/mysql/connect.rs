@@ -15,15 +15,9 @@ use crate::dial::resolve;
 use crate::table::{Encryption, Host, Server};
 use crate::{Context, Secrets};
 
-/// Returns the connection, and a warning if it is unexpectedly not encrypted.
-///
 /// # Errors
 /// Says why there is no connection, and what to do.
-pub async fn open(
-    server: &Server,
-    limit: Duration,
-    context: &Arc<Context>,
-) -> Result<(Conn, Option<String>), String> {
+pub async fn open(server: &Server, limit: Duration, context: &Arc<Context>) -> Result<Conn, String> {
     let Host { name: host, port, .. } = &server.hosts[0];
     let options = {
         let (server, context) = (server.clone(), context.clone());
@@ -33,27 +27,22 @@ pub async fn open(
         let addresses = resolve(&context.reach, host, *port).await.map_err(|error| error.to_string())?;
         // The name stays, for the certificate. The server's socket is none of the addresses that may be reached.
         let addresses = addresses.iter().map(|address| address.ip()).collect::<Vec<_>>();
-        let plaintext_warning = addresses.iter().find_map(|address| server.plaintext_warning(*address));
         let options = options.resolved_ips(Some(addresses)).prefer_socket(false);
-        let warning = match Conn::new(options.clone()).await {
-            Ok(conn) => return Ok((conn, None)),
-            Err(error) if server.encryption != Encryption::Preferred => return Err(told(&error)),
-            Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => plaintext_warning,
+        let connected = match Conn::new(options.clone()).await {
             // Older servers have only protocol versions or certificates that the client cannot use.
-            Err(error @ Error::Io(IoError::Tls(_) | IoError::Io(_))) => Some(format!(
-                "the TLS handshake failed ({}), so rows are sent unencrypted: correct the server's TLS settings, or \
-                 add ?sslmode=disable to the URL to accept that",
-                told(&error)
-            )),
-            Err(error) => return Err(told(&error)),
+            Err(
+                Error::Driver(DriverError::NoClientSslFlagFromServer)
+                | Error::Io(IoError::Tls(_) | IoError::Io(_)),
+            ) if server.encryption == Encryption::Preferred => Conn::new(options.ssl_opts(None)).await,
+            connected => connected,
         };
-        Conn::new(options.ssl_opts(None)).await.map(|conn| (conn, warning)).map_err(|error| told(&error))
+        connected.map_err(|error| told(&error))
     };
     let opened = timeout(limit, opening).await;
-    let (mut conn, warning) =
+    let mut conn =
         opened.map_err(|_| format!("no response to a new connection in {} ms", limit.as_millis()))??;
     within(limit, session::configure(&mut conn, limit)).await?.map_err(|error| told(&error))?;
-    Ok((conn, warning))
+    Ok(conn)
 }
 
 /// Reads the secrets. Blocks.

@@ -1,8 +1,8 @@
 //! What errors of MySQL and MariaDB mean for a batch, and what people can do.
 
-use mysql_async::Error;
+use mysql_async::{DriverError, Error};
 
-use crate::table::Refusal;
+use crate::table::{Refusal, certificate_hint};
 
 /// Errors about the content of a row. The SQLSTATE is no guide: it is `HY000` for many of these, and a trigger can
 /// signal any.
@@ -51,17 +51,17 @@ pub fn refusal(error: &Error, is_sent: impl Fn(&str) -> bool) -> Refusal {
 
 /// The error in the server's words, with its code and a hint. Holds no secret.
 pub fn told(error: &Error) -> String {
+    if matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer)) {
+        return "the server does not support TLS: enable it, or add sslmode=disable to the URL to connect without TLS"
+            .to_owned();
+    }
     let Error::Server(answer) = error else {
         let mut cause: &dyn std::error::Error = error;
         while let Some(source) = cause.source() {
             cause = source;
         }
         let text = util::tls_error::explain(cause);
-        let hint = if text.contains("UnknownIssuer") {
-            ": set the option ca to the CA of its certificate"
-        } else {
-            ""
-        };
+        let hint = certificate_hint(&text);
         return text + hint;
     };
     let hint = match answer.code {

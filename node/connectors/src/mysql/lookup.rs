@@ -16,7 +16,6 @@ use crate::{BadTarget, Context, Options};
 
 pub struct Lookup {
     conn: Conn,
-    is_plaintext_fallback: bool,
 }
 
 /// Bytewise comparison, which uses the column's index.
@@ -58,7 +57,7 @@ impl Driver for Lookup {
     }
 
     async fn connect((server, timeout): &Self::Endpoint, context: &Arc<Context>) -> Result<Self, String> {
-        let (mut conn, warning) = connect::open(server, *timeout, context).await?;
+        let mut conn = connect::open(server, *timeout, context).await?;
         // The server ends a query that has timed out here. MySQL and MariaDB each execute only their own comment.
         let (milliseconds, seconds) = (timeout.as_millis(), timeout.as_secs_f64());
         // `autocommit` is already set, and only keeps the list from being empty.
@@ -67,11 +66,7 @@ impl Driver for Lookup {
              /*M!100101 , max_statement_time = {seconds} */"
         );
         conn.query_drop(limits).await.map_err(|error| told(&error))?;
-        Ok(Self { conn, is_plaintext_fallback: warning.is_some() })
-    }
-
-    fn is_plaintext_fallback(&self) -> bool {
-        self.is_plaintext_fallback
+        Ok(Self { conn })
     }
 
     async fn query(&mut self, select: &Select, parameters: &Parameters) -> Result<Vec<Record>, Failed> {

@@ -58,7 +58,6 @@ struct MySql {
     supports_scripts: bool,
     /// Largest request that the server reads, bytes.
     request_max: usize,
-    warning: Option<String>,
 }
 
 impl MySql {
@@ -107,7 +106,7 @@ impl Database for MySql {
     const CELLS_MAX: usize = PARAMETERS_MAX - 1;
 
     async fn connect(plan: &Arc<Plan>, context: &Arc<Context>) -> Result<Self, String> {
-        let (mut conn, warning) = connect::open(&plan.server, plan.timeout, context).await?;
+        let mut conn = connect::open(&plan.server, plan.timeout, context).await?;
         let about =
             within(plan.timeout, conn.query_first::<Row, _>("SELECT version(), @@max_allowed_packet"))
                 .await?;
@@ -118,14 +117,12 @@ impl Database for MySql {
             is_mariadb: text(&about, 0).contains("MariaDB"),
             supports_scripts: false,
             request_max: text(&about, 1).parse().unwrap_or(usize::MAX),
-            warning,
         };
         if plan.batches_own_statement() {
             database.supports_scripts = Batch::new(&mut database).probe().await;
             if !database.supports_scripts {
                 // A proxy may refuse by closing the connection.
-                (database.conn, database.warning) =
-                    connect::open(&plan.server, plan.timeout, context).await?;
+                database.conn = connect::open(&plan.server, plan.timeout, context).await?;
             }
         }
         Ok(database)
@@ -133,10 +130,6 @@ impl Database for MySql {
 
     fn is_closed(&self) -> bool {
         self.conn.is_disconnected()
-    }
-
-    fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
     }
 
     fn request_max_bytes(&self) -> usize {

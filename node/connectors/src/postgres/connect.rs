@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_postgres::config::{ChannelBinding, SslMode};
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use util::env;
@@ -26,8 +26,6 @@ const FAILOVER: Duration = Duration::from_secs(10);
 /// A connection, and the task that drives it.
 pub struct Connection {
     pub client: Client,
-    /// What the user may not expect, such as that it is not encrypted.
-    pub warning: Option<String>,
     host: Host,
     tls: MakeRustlsConnect,
     task: JoinHandle<()>,
@@ -85,16 +83,12 @@ impl Connection {
         context: &Context,
     ) -> Result<Self, String> {
         let stream = dial_host(context, host).await.map_err(|error| error.to_string())?;
-        let peer = stream.peer_addr().map_err(|error| error.to_string())?.ip();
         tune(&stream, &server.libpq).map_err(|error| format!("keepalives or tcp_user_timeout: {error}"))?;
-        let mut is_encrypted = false;
-        let observed = Observed { inner: connector(tls, host), is_used: &mut is_encrypted };
         let (client, connection) =
-            config.connect_raw(stream, observed).await.map_err(|error| told(&error))?;
+            config.connect_raw(stream, connector(tls, host)).await.map_err(|error| told(&error))?;
         // An error of the connection is that of the next request as well.
         let task = env::spawn(async move { drop(connection.await) });
-        let warning = if is_encrypted { None } else { server.plaintext_warning(peer) };
-        Ok(Self { client, warning, host: host.clone(), tls: tls.clone(), task })
+        Ok(Self { client, host: host.clone(), tls: tls.clone(), task })
     }
 
     async fn is_read_only(&self) -> Result<bool, String> {
@@ -121,24 +115,7 @@ impl Connection {
     }
 }
 
-/// Records whether the server accepted TLS, which the client library does not tell.
-struct Observed<'a> {
-    inner: Connector,
-    is_used: &'a mut bool,
-}
-
 type Connector = <MakeRustlsConnect as MakeTlsConnect<TcpStream>>::TlsConnect;
-
-impl TlsConnect<TcpStream> for Observed<'_> {
-    type Stream = <Connector as TlsConnect<TcpStream>>::Stream;
-    type Error = io::Error;
-    type Future = <Connector as TlsConnect<TcpStream>>::Future;
-
-    fn connect(self, stream: TcpStream) -> Self::Future {
-        *self.is_used = true;
-        self.inner.connect(stream)
-    }
-}
 
 fn connector(tls: &MakeRustlsConnect, host: &Host) -> Connector {
     let Ok(connector) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls.clone(), &host.name);

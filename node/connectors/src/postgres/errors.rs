@@ -5,7 +5,7 @@ use std::error::Error as _;
 use tokio_postgres::Error;
 use tokio_postgres::error::DbError;
 
-use crate::table::Refusal;
+use crate::table::{Refusal, certificate_hint};
 
 /// Classifies an error. `is_sent`: whether the rows supply the column with this name.
 pub fn refusal(error: &Error, is_sent: impl Fn(&str) -> bool) -> Refusal {
@@ -67,14 +67,10 @@ pub fn told(error: &Error) -> String {
         }
         let hint = if text.contains("password missing") {
             ": write USER:${secret.NAME}@ before the host"
-        } else if text.contains("UnknownIssuer") {
-            ": set the option ca to the CA of its certificate"
-        } else if text.contains("X.509 v1") {
-            ", or use sslmode=require without ca"
         } else if text.contains("TLS handshake") && !text.contains("certificate") {
-            ": correct the server's TLS settings, or use sslmode=disable to send rows unencrypted"
+            ": correct the server's TLS settings, or add sslmode=disable to the URL to connect without TLS"
         } else {
-            ""
+            certificate_hint(&text)
         };
         return text + hint;
     };

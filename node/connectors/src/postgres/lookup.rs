@@ -55,10 +55,6 @@ impl Driver for Lookup {
         Connection::open(server, *timeout, context).await.map(Self)
     }
 
-    fn is_plaintext_fallback(&self) -> bool {
-        self.0.warning.is_some()
-    }
-
     async fn query(&mut self, select: &Select, parameters: &Parameters) -> Result<Vec<Record>, Failed> {
         let Select { statement, allows_null } = select;
         let values = statement.values(parameters);

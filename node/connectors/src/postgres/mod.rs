@@ -62,6 +62,7 @@ struct Postgres {
     needs_overrides: bool,
     /// Whether transaction blocks work; `None`: none has been needed yet.
     has_transactions: Option<bool>,
+    warning: Option<String>,
 }
 
 impl Postgres {
@@ -175,13 +176,11 @@ impl Database for Postgres {
             context: context.clone(),
             needs_overrides: false,
             has_transactions: None,
+            warning: None,
         };
         if let Some(table) = plan.hypertable() {
             let found = this.within(timescale::inspect(this.client(), table)).await?;
-            if let Some(warning) = found.map_err(|error| told(&error))?.verdict(table)? {
-                let earlier = this.connection.warning.take().map(|earlier| earlier + "; ");
-                this.connection.warning = Some(earlier.unwrap_or_default() + &warning);
-            }
+            this.warning = found.map_err(|error| told(&error))?.verdict(table)?;
         }
         Ok(this)
     }
@@ -191,7 +190,7 @@ impl Database for Postgres {
     }
 
     fn warning(&self) -> Option<&str> {
-        self.connection.warning.as_deref()
+        self.warning.as_deref()
     }
 
     async fn layout(&mut self, table: &Table, id: Option<&str>) -> Result<Option<Layout>, String> {

@@ -152,8 +152,10 @@ pub trait Database: Sized + Send + Sync {
     /// Whether the server has closed the connection, as far as is known.
     fn is_closed(&self) -> bool;
 
-    /// Something that works, but that the user may not expect, such as an unencrypted connection.
-    fn warning(&self) -> Option<&str>;
+    /// Something that works, but that the user may not expect.
+    fn warning(&self) -> Option<&str> {
+        None
+    }
 
     /// Most bytes of values that the server accepts in a request.
     fn request_max_bytes(&self) -> usize {

@@ -32,7 +32,7 @@ pub use self::dialect::{Dialect, MADE, RECEIVED, Table};
 pub use self::libpq::Libpq;
 pub use self::moment::instant;
 pub use self::own::Own;
-pub use self::server::{Encryption, Host, Server};
+pub use self::server::{Encryption, Host, Server, certificate_hint};
 
 const KNOWN: [&str; 9] =
     ["table", "create", "id", "type.COLUMN", "sql", "batch", "lanes", "linger_ms", "timeout_ms"];

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::{Dialect, Libpq};
 use crate::context::has_secret;
 use crate::tls::TlsOptions;
-use crate::{BadTarget, Options, Secrets};
+use crate::{BadTarget, Options, Secrets, Target};
 
 /// How a connection is encrypted, as the databases' own programs understand `sslmode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub struct Server {
     pub hosts: Vec<Host>,
     pub database: Option<String>,
     pub encryption: Encryption,
-    /// Whether the URL has an `sslmode`.
-    has_sslmode: bool,
+    /// Whether `encryption` follows only from where the hosts are.
+    is_implicit: bool,
     pub libpq: Libpq,
     pub tls: TlsOptions,
     /// With the names of secrets.
@@ -89,8 +89,9 @@ impl Server {
         let password = password.map(decode).transpose().map_err(BadTarget::url)?;
         let tls = TlsOptions::take(options)?;
         // Certificates that were named are meant to be used.
-        let is_verified = tls.ca.is_some() || tls.identity.is_some() || query.trusts_system;
-        let default = if is_verified { Encryption::Full } else { Encryption::Preferred };
+        let names_certificates = tls.ca.is_some() || tls.identity.is_some() || query.trusts_system;
+        let is_local = !names_certificates && hosts.iter().all(Host::is_loopback);
+        let default = if is_local { Encryption::Preferred } else { Encryption::Full };
         let encryption = query.encryption.unwrap_or(default);
         if query.trusts_system && encryption != Encryption::Full {
             return Err(BadTarget::url("sslrootcert=system requires sslmode=verify-full"));
@@ -99,7 +100,7 @@ impl Server {
             hosts,
             database: (!database.is_empty()).then_some(database),
             encryption,
-            has_sslmode: query.encryption.is_some(),
+            is_implicit: query.encryption.is_none() && !names_certificates,
             libpq: query.libpq,
             tls,
             user,
@@ -107,13 +108,14 @@ impl Server {
         })
     }
 
-    /// The warning for a connection to `peer` that is not encrypted because the server offers no TLS.
-    pub fn plaintext_warning(&self, peer: IpAddr) -> Option<String> {
-        (!self.has_sslmode && !peer.to_canonical().is_loopback()).then(|| {
-            "the server offers no TLS, so rows are sent unencrypted: enable TLS on the server, or add \
-             ?sslmode=disable to the URL to accept that"
-                .to_owned()
-        })
+    /// `None`: the target is invalid, or not a SQL database.
+    fn of(target: &Target) -> Option<Self> {
+        let dialect = match target.scheme() {
+            "postgres" | "postgresql" => Dialect::Postgres,
+            "mysql" | "mariadb" => Dialect::MySql,
+            _ => return None,
+        };
+        Self::take(&mut Options::of(target).ok()?, dialect).ok()
     }
 
     /// Reads the secrets. Blocks.
@@ -131,6 +133,40 @@ impl Server {
             Encryption::Required if self.tls.ca.is_some() => Encryption::Authority,
             encryption => encryption,
         }
+    }
+}
+
+impl Target {
+    /// Whether this is a remote SQL database for which neither an `sslmode` nor certificates are given.
+    pub fn lacks_sslmode(&self) -> bool {
+        Server::of(self).is_some_and(|server| server.is_implicit && server.encryption == Encryption::Full)
+    }
+
+    /// Whether this is a SQL database whose `sslmode` makes no use of the option `ca`.
+    pub fn ignores_ca(&self) -> bool {
+        Server::of(self).is_some_and(|server| {
+            server.tls.ca.is_some() && matches!(server.encryption, Encryption::Never | Encryption::Preferred)
+        })
+    }
+}
+
+impl Host {
+    fn is_loopback(&self) -> bool {
+        match self.address.or_else(|| self.name.parse().ok()) {
+            Some(address) => address.to_canonical().is_loopback(),
+            None => self.name.eq_ignore_ascii_case("localhost"),
+        }
+    }
+}
+
+/// The remedy for a certificate that the client has rejected, to append to that error.
+pub fn certificate_hint(error: &str) -> &'static str {
+    if error.contains("UnknownIssuer") {
+        ": set the option ca to the CA of its certificate, or add sslmode=require to the URL to skip verification"
+    } else if error.contains("certificate") {
+        "; to skip verification, add sslmode=require to the URL, without the option ca"
+    } else {
+        ""
     }
 }
 
@@ -248,7 +284,6 @@ impl Encryption {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Target;
 
     fn server(url: &str, options: &[(&str, &str)]) -> Result<Server, BadTarget> {
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -261,7 +296,7 @@ mod tests {
     fn urls_are_those_of_the_databases() {
         let ca = [("ca", "x")];
         for (url, options, place, database, encryption, verified) in [
-            ("postgres://u@h", &[][..], "h:5432", None, Encryption::Preferred, Encryption::Preferred),
+            ("postgres://u@h", &[][..], "h:5432", None, Encryption::Full, Encryption::Full),
             ("postgres://u@h:1/d%20b", &ca, "h:1", Some("d b"), Encryption::Full, Encryption::Full),
             (
                 "postgresql://u@[::1]/d?sslmode=require",
@@ -343,16 +378,19 @@ mod tests {
     }
 
     #[test]
-    fn unrequested_plaintext_is_reported() {
-        for (query, peer, warns) in
-            [("", "192.0.2.1", true), ("", "127.0.0.1", false), ("?sslmode=prefer", "192.0.2.1", false)]
-        {
-            let server = server(&format!("postgres://u@h/d{query}"), &[]).expect("a server");
-            assert_eq!(
-                server.plaintext_warning(peer.parse().expect(peer)).is_some(),
-                warns,
-                "{query} {peer}"
-            );
+    fn only_loopback_or_an_explicit_mode_skips_verification() {
+        for (url, encryption) in [
+            ("postgres://u@192.0.2.1/d", Encryption::Full),
+            ("mysql://u@db/d", Encryption::Full),
+            ("postgres://u@localhost.example/d", Encryption::Full),
+            ("postgres://u@localhost,db/d", Encryption::Full),
+            ("postgres://u@localhost/d?host=db", Encryption::Full),
+            ("postgres://u@localhost/d?hostaddr=192.0.2.1", Encryption::Full),
+            ("postgres://u@localhost,127.0.0.2,[::1]/d", Encryption::Preferred),
+            ("mysql://u@127.0.0.1/d", Encryption::Preferred),
+            ("mysql://u@db/d?sslmode=prefer", Encryption::Preferred),
+        ] {
+            assert_eq!(server(url, &[]).expect(url).encryption, encryption, "{url}");
         }
     }
 

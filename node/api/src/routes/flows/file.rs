@@ -209,7 +209,8 @@ fn parsed(text: &str) -> Result<BTreeMap<String, (Definition, String)>, ApiError
         ApiError::invalid(format!("line {line}: {}", error.message()))
     })?;
     let (mut good, mut wrong) = (BTreeMap::new(), Vec::new());
-    for (name, definition) in flows {
+    for (name, mut definition) in flows {
+        definition.canonicalize();
         match checked(&name, &definition) {
             Ok(text) => {
                 good.insert(name, (definition, text));

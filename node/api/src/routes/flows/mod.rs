@@ -131,7 +131,7 @@ fn find(node: &Node, name: &str) -> Result<(Definition, u64), ApiError> {
 }
 
 fn read(name: &str, text: &str) -> Result<Definition, ApiError> {
-    serde_json::from_str(text).map_err(|error| {
+    Definition::from_text(text).map_err(|error| {
         let what = format!("flow {name} was saved by a newer release and cannot be read: {error}");
         ApiError::new(ErrorKind::Conflict, what)
     })
@@ -152,8 +152,9 @@ pub async fn set(
     view: View,
     Name(name): Name,
     Query(Expected { revision }): Query<Expected>,
-    Body(definition): Body<Definition>,
+    Body(mut definition): Body<Definition>,
 ) -> Reply<FlowDetails> {
+    definition.canonicalize();
     run_to_completion(async move {
         tenant::authorize(&caller, &definition)?;
         tenant::authorize_stored(&node, &caller, &name)?;

@@ -20,13 +20,13 @@ enum Has {
 const CASES: [Case; 13] = [
     (Has::Nothing, "", false, Ok(false)),
     (Has::Nothing, "?sslmode=allow", false, Ok(false)),
-    (Has::Nothing, "?sslmode=require", false, Err("")),
+    (Has::Nothing, "?sslmode=require", false, Err("sslmode=disable")),
     (Has::Certificate, "", false, Ok(true)),
     (Has::Certificate, "", true, Ok(true)),
     (Has::Certificate, "?sslmode=disable", false, Ok(false)),
     (Has::Certificate, "?sslmode=require", false, Ok(true)),
     (Has::Certificate, "?sslmode=verify-full", true, Ok(true)),
-    (Has::Certificate, "?sslmode=verify-full", false, Err("certificate")),
+    (Has::Certificate, "?sslmode=verify-full", false, Err("sslmode=require")),
     (Has::OtherName, "?sslmode=require", false, Ok(true)),
     (Has::OtherName, "?sslmode=verify-full", true, Err("not valid for name")),
     (Has::OtherName, "", true, Err("not valid for name")),
@@ -39,6 +39,13 @@ async fn connections_are_encrypted_as_asked() {
     for product in PRODUCTS {
         let Some(mut server) = Server::start(product).await else { continue };
         server.query("CREATE TABLE seen (n int, is_encrypted int)").await;
+        // This short form of 127.0.0.1 is taken for the name of a remote host.
+        let remote = Flow { hosts: format!("127.1:{}", server.port), ..Flow::new(&server, "seen", &["n"]) };
+        let remote = remote.with("sql", "DELETE FROM seen WHERE n = ${n}");
+        let why = remote.open().check().await.expect_err("the server has no TLS");
+        assert!(why.contains("sslmode=disable"), "{product:?}: {why}");
+        assert_eq!(remote.ending("?sslmode=disable").open().check().await, Ok(()), "{product:?}");
+
         let mut runs = (Has::Nothing, String::new());
         for (has, url_end, names_ca, expected) in CASES {
             if runs.0 != has {
@@ -77,9 +84,10 @@ async fn connections_are_encrypted_as_asked() {
         if product == Product::MariaDb {
             // The client has no CBC cipher suites.
             server.restart_with(&["--tls-version=TLSv1.2", "--ssl-cipher=ECDHE-ECDSA-AES256-SHA384"]);
-            let warning =
-                Flow::new(&server, "seen", &["n"]).open().check().await.expect_err("it is plaintext");
-            assert!(warning.contains("unencrypted"), "{warning}");
+            assert_eq!(
+                Flow::new(&server, "seen", &["n"]).with("sql", "DELETE FROM seen").open().check().await,
+                Ok(())
+            );
         }
     }
 }

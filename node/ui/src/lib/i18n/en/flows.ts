@@ -112,7 +112,7 @@ export default {
     wss: 'WebSocket with TLS',
   },
   sslmodes: {
-    '': 'Default: TLS if available',
+    '': 'Default: verify, except on loopback',
     disable: 'No TLS',
     prefer: 'TLS if available',
     require: 'Require TLS',

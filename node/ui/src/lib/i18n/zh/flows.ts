@@ -104,7 +104,7 @@ const texts: typeof en = {
   connection: '连接方式',
   ways: { plain: '不加密', tls: 'TLS', ws: 'WebSocket，不加密', wss: 'WebSocket，TLS' },
   sslmodes: {
-    '': '默认：服务器支持时使用 TLS',
+    '': '默认：验证证书（回环地址除外）',
     disable: '不加密',
     prefer: '服务器支持时使用 TLS',
     require: '始终使用 TLS',
