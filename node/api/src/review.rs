@@ -1,7 +1,7 @@
 //! What the role `reviewer` may read: what `rookery apply --dry-run` needs, without literal secrets.
 
 use auth::Role;
-use flows::Definition;
+use flows::{Definition, MASK};
 
 use crate::caller::Caller;
 use crate::flows::FlowDetails;
@@ -40,14 +40,14 @@ pub(super) fn is_reviewer(caller: &Caller) -> bool {
 /// Redacts the settings that may hold a literal secret, except for those that have the same value in `known`.
 /// Stricter than [`Definition::redacted`], which masks only what looks like a secret.
 pub(super) fn redact(flow: &mut Definition, known: &Definition) {
-    let redacted_sql = flow.redacted().sql;
+    *flow = flow.redacted_except(known);
     // No `..`: a new setting does not compile until it is classified here.
     let Definition {
         to,
         with,
         from,
         from_with,
-        sql,
+        sql: _,
         guarantee: _,
         order_by: _,
         dead_letters: _,
@@ -56,9 +56,9 @@ pub(super) fn redact(flow: &mut Definition, known: &Definition) {
         dedup_window_ms: _,
         expiry: _,
         status_topic: _,
+        allow_literal_secrets: _,
         paused: _,
     } = flow;
-    conceal(sql, Some(&known.sql), redacted_sql);
     let urls = [(Some(to), Some(&known.to)), (from.as_mut(), known.from.as_ref())];
     for (url, known) in urls {
         if let Some(url) = url {
@@ -77,7 +77,7 @@ pub(super) fn redact(flow: &mut Definition, known: &Definition) {
 /// Replaces `value` by its `redacted` form, unless the caller knows it. A value that differs from `known` still does
 /// afterwards, even if the caller has sent the mask itself.
 fn conceal(value: &mut String, known: Option<&String>, redacted: String) {
-    if known != Some(&*value) {
+    if known != Some(&*value) && *value != MASK {
         *value = if known == Some(&redacted) { redacted.replacen("***", "****", 1) } else { redacted };
     }
 }

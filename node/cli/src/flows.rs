@@ -14,7 +14,7 @@ use super::args::{FlowCommand, FlowOptions, FlowOrigin, Format, Promise};
 use super::client::{Api, escape};
 use super::exit::{Exit, Failure};
 use super::listing::{ensure_complete, list, query};
-use super::{input, out, warnings};
+use super::{input, out};
 
 pub(super) const FILE: &str = "/api/v1/flows.toml";
 /// The field of a definition in which a newer node may report an unknown value.
@@ -98,9 +98,6 @@ pub async fn run(command: FlowCommand, format: Format) -> Result<(), Failure> {
         FlowCommand::Resume { api, name } => act(&Api::new(api.api), &name, "resume", format).await,
         FlowCommand::Export(api) => {
             let text = Api::new(api.api).get_text(FILE).await?;
-            // A flow with a setting of a newer release is exported all the same.
-            let flows: BTreeMap<String, ReportedDefinition> = toml::from_str(&text).unwrap_or_default();
-            flows.iter().for_each(|(name, flow)| warnings::check_exported_flow(name, &flow.known));
             out::file(format, "a file of flows", &text)
         }
         FlowCommand::Import { api, file, prune, dry_run, yes } => {
@@ -193,6 +190,8 @@ fn change(definition: &mut Definition, sql: Option<String>, to: Option<String>, 
     definition.dedup_window_ms = options.dedup_window.map_or(definition.dedup_window_ms, |window| window.0);
     definition.expiry = options.expiry.unwrap_or(definition.expiry);
     set(&mut definition.status_topic, options.status_topic);
+    definition.allow_literal_secrets =
+        options.allow_literal_secrets.unwrap_or(definition.allow_literal_secrets);
 }
 
 /// Changes where the messages come from, if that is given.
@@ -338,6 +337,7 @@ fn describe(details: &FlowDetails) -> String {
     rows.extend(definition.dedup_window_ms.map(|ms| ("dedup window", format!("{} s", ms as f64 / 1_000.0))));
     rows.extend(definition.expiry.then(|| ("expiry", "honored".to_owned())));
     rows.extend(definition.status_topic.iter().map(|topic| ("status topic", topic.clone())));
+    rows.extend(definition.allow_literal_secrets.then(|| ("literal keys", "allowed".to_owned())));
     rows.push(("paused", if definition.paused { "yes" } else { "no" }.to_owned()));
     if let Some(status) = &details.status {
         // The table of nodes lacks what waits in the cluster.

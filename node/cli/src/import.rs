@@ -139,7 +139,14 @@ fn valid_flows(plan: &mut Plan) -> BTreeMap<String, Definition> {
     let mut valid = BTreeMap::new();
     for (name, flow) in &plan.flows {
         let import::Flow { at, sql, to, with, from, from_with, paused } = flow.clone();
-        let definition = Definition { sql, to, with, from, from_with, paused, ..Definition::default() };
+        let mut definition = Definition { sql, to, with, from, from_with, paused, ..Definition::default() };
+        if definition.redacted() != definition {
+            definition.allow_literal_secrets = true;
+            let what = format!(
+                "the flow {name} keeps what looks like a literal key: replace it with ${{secret.NAME}}"
+            );
+            plan.notes.add(NoteKind::Note, &at, what);
+        }
         match definition.check(name) {
             Ok(_) => drop(valid.insert(name.clone(), definition)),
             Err(error) => {
@@ -181,9 +188,9 @@ fn compare_flows(
 ) -> Vec<FlowReport> {
     let compare = |(name, definition): (String, Definition)| {
         let current = existing.flows.get(&name);
-        if current
-            .is_some_and(|current| Definition { paused: definition.paused, ..current.clone() } != definition)
-        {
+        if current.is_some_and(|current| {
+            Definition { paused: definition.paused, ..current.redacted() } != definition.redacted()
+        }) {
             let what = format!("a different flow named {name} already exists: remove it to import this one");
             plan.notes.add(NoteKind::Skipped, &plan.flows[&name].at, what);
         }
@@ -243,7 +250,10 @@ fn report(
         rules: plan.rules.as_ref().map(|rules| rules.iter().map(ToString::to_string).collect()),
         sets_rules: changes.rules.is_some(),
         other_rules: changes.other_rules,
-        flows,
+        flows: flows
+            .into_iter()
+            .map(|flow| FlowReport { definition: flow.definition.redacted(), ..flow })
+            .collect(),
         config: plan.config(),
         notes: plan.notes.iter().cloned().collect(),
         conflicts: changes.conflicts.iter().map(ToString::to_string).collect(),

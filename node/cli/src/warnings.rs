@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use flows::Definition;
 use parking_lot::Mutex;
 
 use crate::out;
@@ -25,13 +24,4 @@ pub fn mute(texts: &[String]) {
 /// Grows with every warning that is printed.
 pub fn count() -> usize {
     PRINTED.lock().len()
-}
-
-/// An export has flows verbatim, so that applying it changes nothing.
-pub fn check_exported_flow(name: &str, flow: &Definition) {
-    if let Some(warning) = flow.secret_warning() {
-        warn(&format!("flow {name}: {warning}"));
-    } else if flow.to.starts_with("http") && flow.to.contains('?') {
-        warn(&format!("flow {name:?} has a URL with a query: check it for tokens before you commit it"));
-    }
 }

@@ -108,6 +108,9 @@ pub struct Definition {
     /// A topic at the target MQTT broker, to which the flow reports its backlog as a retained message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status_topic: Option<String>,
+    /// Accept what looks like a key in the statement, a URL, a header or the body. It is still masked wherever the flow is read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_literal_secrets: bool,
     /// A paused flow buffers messages without sending them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -342,6 +345,26 @@ impl Definition {
     /// Whether it reads from or writes to another system.
     pub fn is_external(&self) -> bool {
         self.from.is_some() || !self.to.starts_with(TOPIC)
+    }
+
+    /// The definition to save in place of `stored`. Unlike [`Self::check`], these rules apply only to a new or changed flow, so
+    /// that those of older releases keep running.
+    ///
+    /// # Errors
+    /// It has a literal secret, a mask that stands for nothing, or a CA that would not be used.
+    pub fn admit(mut self, stored: Option<&Self>) -> Result<Self, BadFlow> {
+        if let Some(stored) = stored {
+            self.unmask(stored);
+        }
+        self.canonicalize();
+        if stored.is_some_and(|stored| Self { paused: self.paused, ..stored.clone() } == self) {
+            return Ok(self);
+        }
+        self.check_secrets(stored)?;
+        if self.target().ignores_ca() {
+            return Err(BadFlow::new("with.ca", "has no effect with the URL's sslmode: remove one of them"));
+        }
+        Ok(self)
     }
 
     /// Checks everything that can be known without connecting to the target.

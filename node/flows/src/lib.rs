@@ -52,6 +52,7 @@ pub use manager::{Flows, Parts};
 pub use memory::MemoryBounds;
 pub use publish::{NotPublished, Publish};
 pub use queue::Limits;
+pub use redact::MASK;
 pub use republish::Republish;
 pub use schemas::SchemaRegistry;
 pub use shares::{Contention, DeadLetterShares};

@@ -1,13 +1,15 @@
 //! Finds the secrets that are written out in a flow.
 //!
 //! Connectors refuse literal passwords where they know that one goes. A key can also be in any header, path, query or
-//! body, where only its name or its randomness gives it away, so those are reported and masked instead of refused.
+//! body, where only its name or its randomness gives it away. That is a guess, so a flow can be allowed to have one, and
+//! older flows keep theirs. It is masked wherever the flow is read, and restored when the mask is written back.
 
 use std::collections::BTreeMap;
 
-use super::Definition;
+use super::{BadFlow, Definition};
 
-const MASK: &str = "***";
+/// Stands for a literal secret. Unlike `***`, it is not text that a message would have.
+pub const MASK: &str = "<redacted>";
 
 /// Parts of the name of a header, parameter or field that holds a credential.
 const SECRET_NAMES: [&str; 11] = [
@@ -41,32 +43,64 @@ impl Definition {
         }
     }
 
-    /// Names the fields that [`Self::redacted`] masks, if any.
-    pub fn secret_warning(&self) -> Option<String> {
-        let masked = self.redacted();
-        let mut fields = Vec::new();
-        for (field, is_masked) in [
-            ("sql", self.sql != masked.sql),
-            ("from", self.from != masked.from),
-            ("to", self.to != masked.to),
-        ] {
-            if is_masked {
-                fields.push(field.to_owned());
+    /// As [`Self::redacted`], except for the fields that have the same value in `known`.
+    #[must_use]
+    pub fn redacted_except(&self, known: &Self) -> Self {
+        let (mut shown, own, known) = (self.redacted(), self.texts(), known.texts());
+        for (field, text) in shown.texts_mut() {
+            if known.get(&field) == own.get(&field) {
+                text.clone_from(&own[&field]);
             }
         }
-        for (field, options, shown) in
-            [("from_with", &self.from_with, &masked.from_with), ("with", &self.with, &masked.with)]
-        {
-            let changed = options.iter().filter(|(name, value)| shown.get(*name) != Some(*value));
-            fields.extend(changed.map(|(name, _)| format!("{field}.{name}")));
+        shown
+    }
+
+    pub fn is_masked(&self) -> bool {
+        self.texts().values().any(|text| text.contains(MASK))
+    }
+
+    /// Restores the fields that are those of `stored`, masked.
+    pub(crate) fn unmask(&mut self, stored: &Self) {
+        let (masked, stored) = (stored.redacted().texts(), stored.texts());
+        for (field, text) in self.texts_mut() {
+            if masked.get(&field) == Some(&*text) {
+                text.clone_from(&stored[&field]);
+            }
         }
-        if fields.is_empty() {
-            return None;
+    }
+
+    /// Refuses a mask that stands for nothing in `stored`, and a literal secret that is not allowed.
+    pub(crate) fn check_secrets(&self, stored: Option<&Self>) -> Result<(), BadFlow> {
+        let (own, stored) = (self.texts(), stored.map(Self::texts).unwrap_or_default());
+        for (field, _) in self.redacted().texts().into_iter().filter(|(_, shown)| shown.contains(MASK)) {
+            if own[&field].contains(MASK) && stored.get(&field) != own.get(&field) {
+                return Err(BadFlow::new(
+                    &field,
+                    format!("has {MASK} in place of a key: write ${{secret.NAME}} there"),
+                ));
+            }
+            if !self.allow_literal_secrets {
+                let what = "has what looks like a literal secret: write ${secret.NAME} and provide the secret on each \
+                            node, or set allow_literal_secrets (--allow-literal-secrets)";
+                return Err(BadFlow::new(&field, what));
+            }
         }
-        Some(format!(
-            "what looks like a literal secret in {} appears in exports and backups: use ${{secret.NAME}} instead",
-            fields.join(", ")
-        ))
+        Ok(())
+    }
+
+    /// The fields that can hold a secret, under the names of [`BadFlow::field`].
+    fn texts_mut(&mut self) -> impl Iterator<Item = (String, &mut String)> {
+        let fields = [("sql", &mut self.sql), ("to", &mut self.to)]
+            .into_iter()
+            .chain(self.from.as_mut().map(|from| ("from", from)));
+        let options = [("with", &mut self.with), ("from_with", &mut self.from_with)].into_iter().flat_map(
+            |(field, options)| options.iter_mut().map(move |(name, text)| (format!("{field}.{name}"), text)),
+        );
+        fields.map(|(field, text)| (field.to_owned(), text)).chain(options)
+    }
+
+    fn texts(&self) -> BTreeMap<String, String> {
+        self.clone().texts_mut().map(|(field, text)| (field, std::mem::take(text))).collect()
     }
 }
 
@@ -83,8 +117,12 @@ fn redact_options(options: &BTreeMap<String, String>) -> BTreeMap<String, String
 /// Leaves the host alone: those of cloud services look random too.
 fn redact_url(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    if !matches!(scheme.to_ascii_lowercase().as_str(), "http" | "https") {
-        return url.to_owned();
+    if !matches!(scheme.to_ascii_lowercase().as_str(), "http" | "https" | "ws" | "wss") {
+        // Some brokers take a token as the user, without a password.
+        return match rest.split_once('@').filter(|(user, _)| !user.contains([':', '/', '?'])) {
+            Some((user, place)) => format!("{scheme}://{}@{place}", redact_value("", user)),
+            None => url.to_owned(),
+        };
     }
     let (rest, query) = rest.split_once('?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
     let mut segments = rest.split('/');
@@ -203,9 +241,11 @@ mod tests {
 
     #[track_caller]
     fn assert_hidden(flow: &Definition, secret: &str) {
-        let warning = flow.secret_warning().unwrap_or_else(|| panic!("not reported: {flow:?}"));
-        let shown = format!("{warning} {}", flow.redacted().to_text());
+        let (error, masked) = (flow.check_secrets(None).expect_err("a literal secret"), flow.redacted());
+        let shown = format!("{error} {}", masked.to_text());
         assert!(!shown.contains(secret), "{shown}");
+        assert_eq!(masked.redacted(), masked);
+        assert_eq!(masked.admit(Some(flow)).as_ref(), Ok(flow));
     }
 
     #[test]
@@ -222,6 +262,8 @@ mod tests {
                 ("https://h/${topic}?code=KEY&a=b", ""),
                 ("https://h?KEY", ""),
                 ("https://KEY@h/", ""),
+                ("wss://h/mqtt?token=KEY", ""),
+                ("mqtts://KEY@h", ""),
                 ("https://h", "header.X-Team=KEY"),
                 ("https://h", "header.Authorization=Splunk KEY ${id}"),
                 ("https://h", r#"body={"to": "KEY", "text": "${text}"}"#),
@@ -249,6 +291,23 @@ mod tests {
     }
 
     #[test]
+    fn a_change_keeps_a_literal_secret_only_if_that_is_allowed() {
+        let stored = flow("https://h/a?token=hunter2", "lanes=1");
+        let changed = Definition { with: BTreeMap::new(), ..stored.redacted() };
+        let allowed = Definition { allow_literal_secrets: true, ..changed.clone() };
+        let moved = Definition { to: allowed.to.replace("/a", "/b"), ..allowed.clone() };
+        // A client sees the stored flow masked, and must come to the node's verdict.
+        for stored in [stored.clone(), stored.redacted()] {
+            let admit = |flow: &Definition| flow.clone().admit(Some(&stored)).map(|flow| flow.to);
+            assert_eq!(admit(&Definition { paused: true, ..stored.redacted() }), Ok(stored.to.clone()));
+            assert!(admit(&changed).is_err_and(|error| error.what.contains("allow_literal_secrets")));
+            assert_eq!(admit(&allowed), Ok(stored.to.clone()));
+            assert!(admit(&moved).is_err_and(|error| error.what.contains(MASK)));
+        }
+        assert!(allowed.admit(None).is_err_and(|error| error.field == "to"));
+    }
+
+    #[test]
     fn references_and_ordinary_text_are_left_alone() {
         for (to, option) in [
             ("https://a1b2c3d4e5f6g7h8i9.example/api/v2/plant-7-temperature-alerts?db=plant", ""),
@@ -261,7 +320,7 @@ mod tests {
         ] {
             let flow = flow(to, option);
             assert_eq!(flow.redacted(), flow);
-            assert_eq!(flow.secret_warning(), None);
+            assert_eq!(flow.check_secrets(None), Ok(()));
         }
     }
 }

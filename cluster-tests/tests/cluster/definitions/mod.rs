@@ -154,34 +154,42 @@ fn an_export_reproduces_a_cluster_in_production_with_its_users_locked() {
 }
 
 #[test]
-fn entries_that_cannot_work_get_one_warning_each_and_only_an_export_has_a_literal_key() {
-    const KEY: &str = "q7Zk2mXw9RtB4vLc8NpY3sHd";
+fn entries_that_cannot_work_get_one_warning_each() {
     let (_cluster, shell) = start(1);
-    let file = format!(
-        r#"
+    let file = r#"
         acl.rules = ["deny user '*' publish a", "deny tenant acne any a", "deny tenant acme any a"]
-        tenants.acme = {{}}
+        tenants.acme = {}
         streams.s.filters = ["plant/*"]
-        groups.g = {{ subscriptions = [], members = ["zoë,bob"] }}
-        flows.hook = {{ sql = 'SELECT topic FROM "a"', to = "http://127.0.0.1:1/{KEY}", paused = true }}
-        "#
-    );
+        groups.g = { subscriptions = [], members = ["zoë,bob"] }
+        "#;
     for (options, code) in [("--dry-run", DIFFERS), ("", 0), ("--dry-run", 0)] {
-        let output = shell.apply(&file, options, code);
-        for expected in ["its quotes", "does not exist", "MQTT's wildcards", "not a list", "literal secret"] {
+        let output = shell.apply(file, options, code);
+        for expected in ["its quotes", "does not exist", "MQTT's wildcards", "not a list"] {
             assert_eq!(output.stderr.matches(expected).count(), 1, "{options}: {expected}: {output:?}");
         }
-        assert!(!format!("{output:?}").contains(KEY), "{output:?}");
     }
     assert!(shell.run("rules ls", 0).stderr.contains("its quotes"));
-    assert!(!format!("{:?}", shell.run("flow show hook", 0)).contains(KEY));
-    // Scripts read a flow as JSON and write it back, as `flow set` does.
-    shell.run("flow set hook --with lanes=2", 0);
-    assert!(shell.run("flow show hook -o json", 0).stdout.contains(KEY));
-    for command in ["export", "flow export"] {
-        let output = shell.run(command, 0);
-        assert!(output.stdout.contains(KEY) && output.stderr.contains("warning: flow hook"), "{output:?}");
+}
+
+#[test]
+fn a_literal_key_must_be_allowed_and_is_never_shown() {
+    const KEY: &str = "q7Zk2mXw9RtB4vLc8NpY3sHd";
+    let (_cluster, shell) = start(1);
+    let file = format!("[flows.hook]\nsql = 'SELECT topic FROM \"a\"'\nto = 'http://127.0.0.1:1/{KEY}'\n");
+    assert!(shell.apply(&file, "--dry-run", 2).stderr.contains("${secret.NAME}"));
+    let allowed = format!("{file}allow_literal_secrets = true\n");
+    let mut outputs = vec![shell.apply(&allowed, "-o json", 0)];
+    for command in ["flow set hook --with lanes=2", "flow show hook -o json", "export", "flow export"] {
+        outputs.push(shell.run(command, 0));
     }
+    outputs.push(shell.run("flow set hook --allow-literal-secrets=false", 2));
+    assert!(!format!("{outputs:?}").contains(KEY), "{outputs:?}");
+
+    shell.apply(&shell.export(), "--dry-run", 0);
+    shell.apply(&shell.export().replace("flows.hook", "flows.copy"), "--dry-run", 2);
+    let current = format!("{allowed}with.lanes = 2");
+    shell.apply(&current, "--dry-run", 0);
+    shell.apply(&current.replace("q7Zk", "x8Yj"), "--dry-run", DIFFERS);
 }
 
 #[test]

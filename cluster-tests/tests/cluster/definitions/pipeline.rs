@@ -16,6 +16,7 @@ const WEBHOOK: &str = r#"
 sql = 'SELECT payload FROM "orders/#"'
 to = "http://127.0.0.1:1/collect/secret-from-9f86d081884c7d65"
 with = { "header.X-Team" = "secret-from-a-header-9f86d081884c7d65" }
+allow_literal_secrets = true
 "#;
 
 #[test]

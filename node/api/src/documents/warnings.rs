@@ -29,7 +29,6 @@ pub fn flow_warnings(definition: &Definition) -> Vec<String> {
     if let Some(mistake) = definition.to.strip_prefix("topic:").and_then(target_mistake) {
         warnings.push(format!("the target topic {mistake}"));
     }
-    warnings.extend(definition.secret_warning());
     warnings
 }
 

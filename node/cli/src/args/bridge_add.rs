@@ -42,4 +42,7 @@ pub struct BridgeArgs {
     /// An option of the MQTT target. Those of the connection, such as ca, apply in both directions.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub with: Vec<(String, String)>,
+    /// Accept what looks like a key in the URL, instead of ${secret.NAME}.
+    #[arg(long)]
+    pub allow_literal_secrets: bool,
 }

@@ -188,6 +188,9 @@ pub struct FlowOptions {
     /// Report the backlog to this topic at the target MQTT broker, with the guarantee cluster.
     #[arg(long, value_name = "TOPIC")]
     pub status_topic: Option<String>,
+    /// Accept what looks like a key in the statement, a URL, a header or the body, instead of ${secret.NAME}.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub allow_literal_secrets: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

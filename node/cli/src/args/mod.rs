@@ -165,7 +165,7 @@ pub enum Command {
     #[command(subcommand)]
     Schema(SchemaCommand),
     /// Print the cluster's tenants, quotas, schemas, streams, queues, flows, groups, users and rules. Passwords are
-    /// omitted, but flows are printed verbatim, including any literal token.
+    /// omitted, and literal keys in flows are masked.
     #[command(after_long_help = "Example:\n  rookery export > cluster.toml")]
     Export(ApiArgs),
     /// Make the cluster match a definitions file, such as the output of `rookery export`.

@@ -52,8 +52,9 @@ pub async fn export(args: ApiArgs, format: Format) -> Result<(), Failure> {
             out::say(&format!("note: users with generated passwords ({omitted}) are not exported"));
         }
     }
-    for (name, flow) in definitions.flows.iter().flatten() {
-        warnings::check_exported_flow(name, flow);
+    // A node of release 0.4 does not mask them.
+    for flow in definitions.flows.iter_mut().flat_map(|flows| flows.values_mut()) {
+        *flow = flow.redacted();
     }
     definitions.tenant_acls.retain(|_, acl| !acl.rules.is_empty());
     let text = toml::to_string_pretty(&definitions).map_err(|error| {

@@ -58,7 +58,7 @@ pub(super) fn canonicalize(definitions: &mut Definitions, directory: &Path) -> P
     problems.check(Section::Schemas, schemas.as_mut(), |name, spec| schema(name, spec, directory));
     problems.check(Section::Streams, streams.as_mut(), |name, spec| stream(name, spec));
     problems.check(Section::Queues, queues.as_mut(), queue);
-    problems.check(Section::Flows, flows.as_mut(), |name, spec| flow(name, spec));
+    problems.check(Section::Flows, flows.as_mut(), flow);
     problems.check(Section::TenantAcls, Some(tenant_acls), |name, spec| rules(spec, Some(&name.parse()?)));
     if let Some(Err(error)) = acl.as_mut().map(|spec| rules(spec, tenant.as_ref())) {
         problems.add(Section::Acl, "", error);
@@ -157,7 +157,10 @@ fn queue(name: &str, spec: &mut QueueSpec) -> Validation {
 
 fn flow(name: &str, definition: &mut flows::Definition) -> Validation {
     definition.canonicalize();
-    definition.check(name)?;
+    // A mask may be invalid where its key is not. The node checks the flow once it has restored the key.
+    if !definition.is_masked() {
+        definition.check(name)?;
+    }
     if definition.to_text().len() > FLOW_BYTES_MAX {
         return Err(format!("exceeds {FLOW_BYTES_MAX} bytes as JSON: split it into several flows").into());
     }

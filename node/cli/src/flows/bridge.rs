@@ -36,8 +36,13 @@ pub async fn add(args: BridgeArgs, format: Format) -> Result<(), Failure> {
     for (name, definition) in flows {
         match api.get::<FlowDetails>(&path(&name)).await {
             // So that the command can be repeated after it has failed halfway.
-            Ok(existing) if existing.definition.known == definition => added.push(existing),
-            Ok(existing) if without_urgent.get(&name) == Some(&existing.definition.known) => {
+            Ok(existing) if existing.definition.known.redacted() == definition.redacted() => {
+                added.push(existing)
+            }
+            Ok(existing)
+                if without_urgent.get(&name).map(Definition::redacted)
+                    == Some(existing.definition.known.redacted()) =>
+            {
                 narrowed = Some((name, definition, existing.revision));
             }
             Ok(_) => {
@@ -147,7 +152,8 @@ fn definitions(args: &BridgeArgs, urgent: &[String]) -> Result<Vec<(String, Defi
         definition.from_with.extend(args.replaces.then(|| ("replaces".to_owned(), "true".to_owned())));
         flows.push((format!("{name}-down"), definition));
     }
-    for (name, definition) in &flows {
+    for (name, definition) in &mut flows {
+        definition.allow_literal_secrets = args.allow_literal_secrets;
         definition.check(name).map_err(|error| format!("{}: {error}", out::printable(name)))?;
     }
     Ok(flows)

@@ -354,6 +354,11 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
+    /// Every node can read a flow that has the setting `allow_literal_secrets`.
+    pub fn can_allow_literal_secrets(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
     /// `apply` enforces memory quotas and the [state credit](crate::CreditLimits).
     #[inline]
     pub(crate) fn checks_state_growth(&self) -> bool {

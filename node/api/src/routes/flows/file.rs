@@ -17,7 +17,7 @@ use state::{Change, Flow};
 use util::env;
 
 use super::counters::Counters;
-use super::{Changed, checked, in_force, read, schemas, source_backlog, store, tenant};
+use super::{Changed, check_readable, checked, in_force, read, schemas, source_backlog, store, tenant};
 use crate::caller::Caller;
 use crate::error::ApiError;
 use crate::flows::FlowsImported;
@@ -47,19 +47,17 @@ fn all(node: &Node, caller: &Caller, view: &View) -> Result<All, ApiError> {
         .collect())
 }
 
+fn local_names(flows: &All, view: &View) -> All {
+    flows.iter().filter_map(|(name, flow)| Some((view.local_name(name)?.into(), flow.clone()))).collect()
+}
+
 pub async fn export(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Extension(warning): Extension<Warning>,
     view: View,
 ) -> Result<Text, ApiError> {
-    let local = |(name, flow): (Arc<str>, Flow)| Some((view.local_name(&name)?.into(), flow));
-    let flows: All = all(&node, &caller, &view)?.into_iter().filter_map(local).collect();
-    let text = env::blocking(move || {
-        let flows = if review::is_reviewer(&caller) { redacted(flows)? } else { flows };
-        written(&flows, &warning)
-    })
-    .await?;
+    let flows = local_names(&all(&node, &caller, &view)?, &view);
+    let text = env::blocking(move || written(&flows, review::is_reviewer(&caller))).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"flows.toml\""),
@@ -67,21 +65,14 @@ pub async fn export(
     Ok(Text((headers, text).into_response()))
 }
 
-fn redacted(mut flows: All) -> Result<All, ApiError> {
-    for (name, flow) in &mut flows {
-        let mut definition = read(name, &flow.text)?;
-        review::redact(&mut definition, &Definition::default());
-        flow.text = definition.to_text().into();
-    }
-    Ok(flows)
-}
-
 /// Sorted by name, so that two files can be compared.
-fn written(flows: &All, warning: &Warning) -> Result<String, ApiError> {
+fn written(flows: &All, is_reviewer: bool) -> Result<String, ApiError> {
     let mut text = HEAD.to_owned();
     for (name, flow) in flows {
-        let definition = read(name, &flow.text)?;
-        warning.extend(definition.secret_warning().map(|what| format!("flow {name}: {what}")));
+        let mut definition = read(name, &flow.text)?.redacted();
+        if is_reviewer {
+            review::redact(&mut definition, &Definition::default());
+        }
         let table = BTreeMap::from([(name, definition)]);
         let table = toml::to_string_pretty(&table).map_err(ApiError::invalid)?;
         let _ = write!(text, "\n{table}");
@@ -110,8 +101,10 @@ pub async fn import(
     TextBody(text): TextBody,
 ) -> Reply<FlowsImported> {
     run_to_completion(async move {
+        let (member, before) = (member_of(&node)?, all(&node, &caller, &view)?);
+        let stored = local_names(&before, &view);
         let parse = move || {
-            let wanted = parsed(&text)?;
+            let wanted = parsed(&text, &stored)?;
             for (name, (definition, _)) in &wanted {
                 warning.extend(flow_warnings(definition).iter().map(|what| format!("flow {name}: {what}")));
             }
@@ -122,25 +115,28 @@ pub async fn import(
             return Err(ApiError::invalid("the file has no flows; refusing to remove every flow"));
         }
         let wanted: BTreeMap<_, _> = wanted.into_iter().map(|(name, flow)| (view.name(name), flow)).collect();
-        let (member, before) = (member_of(&node)?, all(&node, &caller, &view)?);
         for (name, (definition, text)) in &wanted {
             let check = || {
                 check_name(split_name(name).1)?;
                 tenant::authorize(&caller, definition)?;
                 tenant::authorize_stored(&node, &caller, name)?;
+                check_readable(&member, definition)?;
                 tenant::check(&member, &caller, name, text)
             };
             check().map_err(|error| of_flow(name, &error))?;
         }
         let added = wanted.keys().filter(|name| !before.contains_key(name.as_str())).count();
         let _permit = Allowance::Flows.reserve(&member, &caller, added).await?;
-        let is_same = |name: &str, text: &str| before.get(name).is_some_and(|flow| *flow.text == *text);
+        let is_same = |name: &str, new: &Definition| {
+            before.get(name).is_some_and(|old| read(name, &old.text).is_ok_and(|old| old == *new))
+        };
         // The operator's file does not list what tenants have added themselves.
         let may_prune = |name: &str| prune && split_name(name).0.as_ref() == view.tenant();
         let gone = before.keys().filter(|name| may_prune(name) && !wanted.contains_key(&***name));
         let removed: Vec<String> = gone.map(ToString::to_string).collect();
         let count = wanted.len();
-        let changed: Vec<_> = wanted.into_iter().filter(|(name, (_, text))| !is_same(name, text)).collect();
+        let changed: Vec<_> =
+            wanted.into_iter().filter(|(name, (definition, _))| !is_same(name, definition)).collect();
         let definitions = changed.iter().map(|(name, (definition, _))| (name.as_str(), definition)).collect();
         schemas::check(&node, definitions).await.map_err(|(name, error)| of_flow(&name, &error.into()))?;
         for (name, (definition, _)) in &changed {
@@ -203,17 +199,16 @@ fn of_flow(name: &str, error: &ApiError) -> ApiError {
 }
 
 /// The flows of a file, each with its text as the cluster stores it.
-fn parsed(text: &str) -> Result<BTreeMap<String, (Definition, String)>, ApiError> {
+fn parsed(text: &str, stored: &All) -> Result<BTreeMap<String, (Definition, String)>, ApiError> {
     let flows: BTreeMap<String, Definition> = toml::from_str(text).map_err(|error| {
         let line = error.span().map_or(1, |span| 1 + text[..span.start].matches('\n').count());
         ApiError::invalid(format!("line {line}: {}", error.message()))
     })?;
     let (mut good, mut wrong) = (BTreeMap::new(), Vec::new());
-    for (name, mut definition) in flows {
-        definition.canonicalize();
-        match checked(&name, &definition) {
-            Ok(text) => {
-                good.insert(name, (definition, text));
+    for (name, definition) in flows {
+        match checked(&name, definition, stored.get(name.as_str())) {
+            Ok(flow) => {
+                good.insert(name, flow);
             }
             Err(error) => wrong.push(format!("{name}: {error}")),
         }
@@ -254,8 +249,8 @@ mod tests {
         let stored = flows.iter().map(|(name, definition)| {
             ((*name).into(), Flow { text: definition.to_text().into(), revision: 1, id: 1 })
         });
-        let text = written(&stored.collect(), &Warning::default()).expect("readable");
-        let read = parsed(&text).expect(&text);
+        let text = written(&stored.collect(), false).expect("readable");
+        let read = parsed(&text, &All::new()).expect(&text);
         assert_eq!(read.len(), flows.len(), "{text}");
         for (name, definition) in flows {
             assert_eq!(read[name], (definition.clone(), definition.to_text()), "{text}");
@@ -264,7 +259,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_line_or_the_flow() {
-        let refused = |text: &str| parsed(text).expect_err(text).message;
+        let refused = |text: &str| parsed(text, &All::new()).expect_err(text).message;
         let text = "[hot]\nsql = 'SELECT * FROM \"a\"'\nto = 'topic:b'\nwhen = 1\n";
         assert!(refused(text).starts_with("line 4: unknown field `when`"), "{}", refused(text));
         assert!(refused("[hot]\nsql = 'SELECT").starts_with("line 2: "));

@@ -16,8 +16,8 @@ use futures::future::join;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
-use server::Node;
 use server::flows::wait_until_routed;
+use server::{Member, Node};
 use sql::Statement;
 use state::limits::FLOW_BYTES_MAX;
 use state::{Change, Flow, Settings};
@@ -91,7 +91,7 @@ pub async fn show(
     Ok(view.json(details))
 }
 
-/// Lets a caller that may not read a flow's literal secrets find out whether a definition would change them.
+/// Nobody can read a flow's literal secrets. This lets a caller find out whether a definition would change them.
 pub async fn compare(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
@@ -100,7 +100,11 @@ pub async fn compare(
 ) -> Reply<Definition> {
     let (mut definition, _) = find(&node, &name)?;
     tenant::authorize(&caller, &definition)?;
-    review::redact(&mut definition, &known);
+    if review::is_reviewer(&caller) {
+        review::redact(&mut definition, &known);
+    } else {
+        definition = definition.redacted_except(&known);
+    }
     Ok(axum::Json(definition))
 }
 
@@ -111,7 +115,7 @@ async fn details(node: &Arc<Node>, name: &str) -> Result<FlowDetails, ApiError> 
     let status =
         counters::sum(nodes.iter().map(|on| &on.status)).map(|sum| node.flows().with_queue(name, sum));
     let warnings = flow_warnings(&definition);
-    let definition = definition.into();
+    let definition = definition.redacted().into();
     Ok(FlowDetails { name: name.to_owned(), revision, definition, status, nodes, warnings, unanswered })
 }
 
@@ -152,13 +156,14 @@ pub async fn set(
     view: View,
     Name(name): Name,
     Query(Expected { revision }): Query<Expected>,
-    Body(mut definition): Body<Definition>,
+    Body(definition): Body<Definition>,
 ) -> Reply<FlowDetails> {
-    definition.canonicalize();
     run_to_completion(async move {
         tenant::authorize(&caller, &definition)?;
         tenant::authorize_stored(&node, &caller, &name)?;
-        let (member, text) = (member_of(&node)?, checked(&name, &definition)?);
+        let member = member_of(&node)?;
+        let (definition, text) = checked(&name, definition, stored(&node, &name).ok().as_ref())?;
+        check_readable(&member, &definition)?;
         tenant::check(&member, &caller, &name, &text)?;
         schemas::check(&node, vec![(name.as_str(), &definition)]).await.map_err(|(_, error)| error)?;
         source_backlog::check(&node, &name, &definition).await?;
@@ -228,15 +233,30 @@ async fn set_paused(
     .await
 }
 
-/// Checks a definition, and returns it as the cluster stores it.
-fn checked(name: &str, definition: &Definition) -> Result<String, ApiError> {
+/// Checks a definition that replaces `stored`, and returns it as the cluster stores it, with its text.
+fn checked(
+    name: &str,
+    definition: Definition,
+    stored: Option<&Flow>,
+) -> Result<(Definition, String), ApiError> {
+    let stored = stored.and_then(|flow| read(name, &flow.text).ok());
+    let definition = definition.admit(stored.as_ref())?;
     definition.check(name)?;
     let text = definition.to_text();
     if text.len() > FLOW_BYTES_MAX {
         let what = format!("the flow exceeds {FLOW_BYTES_MAX} bytes as JSON ({} bytes)", text.len());
         return Err(ApiError::invalid(what));
     }
-    Ok(text)
+    Ok((definition, text))
+}
+
+/// A node that cannot read a flow lets its messages wait.
+fn check_readable(member: &Member, definition: &Definition) -> Result<(), ApiError> {
+    if definition.allow_literal_secrets && !member.broker.state().cluster().can_allow_literal_secrets() {
+        let what = "allow_literal_secrets requires all nodes to run 0.5: finish the upgrade first";
+        return Err(ApiError::new(ErrorKind::Conflict, what));
+    }
+    Ok(())
 }
 
 async fn store(

@@ -63,7 +63,7 @@ pub async fn test(
         (Some(name), None, None) => {
             let name = view.name(name);
             let (definition, _) = find(&node, &name)?;
-            (name, definition, true)
+            (name, definition.redacted(), true)
         }
         (None, Some(definition), None) => (view.name(UNNAMED.to_owned()), definition, true),
         // Some target is needed to check the rest.

@@ -118,6 +118,40 @@ async fn a_file_is_imported_as_a_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn flows_of_an_older_release_keep_their_keys_and_modes_through_an_export() {
+    const KEY: &str = "q7Zk2mXw9RtB4vLc8NpY3sHd";
+    let here = Here::serving().await;
+    let member = member_of(&here.node).expect("a member");
+    let hook = format!("http://127.0.0.1:1/{KEY}");
+    let old = |to: &str| json!({ "sql": "SELECT payload FROM \"s\"", "to": to, "paused": true });
+    for (name, to) in [("hook", hook.as_str()), ("table", "postgres://u:${secret.missing}@db.invalid/d")] {
+        let set = Change::SetFlow { name: name.into(), text: old(to).to_string().into(), expected: None };
+        member.broker.node.change_settings(set).await.expect("stored");
+    }
+    let (_, file) = call("GET", "/api/v1/flows.toml").from(SOCKET).text(&here).await;
+    assert!(!file.contains(KEY) && file.contains("/d?sslmode=prefer"), "{file}");
+    let import =
+        async |file: String| call("PUT", "/api/v1/flows.toml").from(SOCKET).body(file).send(&here).await;
+    assert_has(&import(file.clone()).await.1, &json!({ "set": [], "unchanged": 2 }));
+    assert_has(&import(file.replace("?sslmode=prefer", "")).await.1, &json!({ "set": ["table"] }));
+    assert!(find(&here.node, "table").expect("a flow").0.to.ends_with("?sslmode=verify-full"));
+    assert_eq!(import(file.replace("[hook]", "[copy]")).await.0, 400);
+
+    let sample = json!({ "flow": "hook", "samples": [{ "topic": "s" }] });
+    for (method, path, body, status) in [
+        ("POST", "hook/compare", old("topic:a"), 200),
+        ("POST", "test", sample, 200),
+        ("PUT", "copy", old(&hook), 400),
+        ("PUT", "hook", old(&hook), 200),
+    ] {
+        let (got, answer) =
+            call(method, format!("/api/v1/flows/{path}")).from(SOCKET).json(&body).send(&here).await;
+        assert!(got == status && !answer.to_string().contains(KEY), "{path}: {got} {answer}");
+    }
+    assert_eq!(find(&here.node, "hook").expect("a flow").0.to, hook);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn samples_are_tested_without_sending_anything() {
     let here = Here::serving().await;
     let test =

@@ -19,11 +19,19 @@ impl Planner<'_> {
     pub(super) async fn flows(&mut self) -> Result<(), Failure> {
         let Self { api, wanted, current, .. } = *self;
         for (mut step, old, new) in upserts(Section::Flows, &wanted.flows, &current.flows) {
+            let new = &match new.clone().admit(old) {
+                Ok(new) if old == Some(&new) => continue,
+                Ok(new) => new,
+                Err(error) => {
+                    self.problems.add(step.section, &step.name, error);
+                    continue;
+                }
+            };
             let mut revision = 0;
             if let Some(old) = old {
                 if !self.args.dry_run {
                     let details: FlowDetails = api.get(&path(step.section, &step.name)).await?;
-                    if details.definition.known != *old {
+                    if details.definition.known.redacted() != old.redacted() {
                         return Err(conflict(&step, "it was modified concurrently: apply the file again"));
                     }
                     revision = details.revision;
@@ -43,14 +51,16 @@ impl Planner<'_> {
     }
 }
 
-/// A reviewer reads flows redacted, which would look like a change. The node reveals the values that the file has too.
+/// Flows are read redacted, which would look like a change. The node reveals the values that the file has too.
 pub(super) async fn reveal_unchanged(
     api: &Api,
+    is_reviewer: bool,
     wanted: &Definitions,
     current: &mut Definitions,
 ) -> Result<(), Failure> {
     for (name, old) in current.flows.iter_mut().flatten() {
         if let Some(new) = super::find(&wanted.flows, name)
+            && (is_reviewer || old.is_masked())
             && (*new != *old || new.to_text().contains("***"))
         {
             *old = api.post(&format!("{}/compare", path(Section::Flows, name)), new).await?;

@@ -53,9 +53,7 @@ pub async fn plan(
         _ => false,
     };
     let mut current = snapshot::read(api, wanted.tenant.clone(), is_needed).await?;
-    if role == Some(Role::Reviewer) {
-        flows::reveal_unchanged(api, wanted, &mut current).await?;
-    }
+    flows::reveal_unchanged(api, role == Some(Role::Reviewer), wanted, &mut current).await?;
     let mut planner = Planner {
         api,
         args,

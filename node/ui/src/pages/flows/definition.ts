@@ -14,6 +14,7 @@ export interface Definition {
   dedup_window_ms?: number;
   expiry?: boolean;
   status_topic?: string;
+  allow_literal_secrets?: boolean;
   paused?: boolean;
 }
 
@@ -77,6 +78,7 @@ export function tidy(definition: Definition): Definition {
     dedup_window_ms: definition.dedup_window_ms,
     expiry: definition.expiry,
     status_topic: definition.status_topic,
+    allow_literal_secrets: definition.allow_literal_secrets,
   };
 }
 
