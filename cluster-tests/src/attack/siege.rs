@@ -46,7 +46,7 @@ const MEMORY_FLOOR_KB: u64 = 10 << 10;
 const SETTLED: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_secs(3);
 const RECOVERS: Duration = Duration::from_secs(60);
-pub const TOML: &str = "[auth]\nno_match = \"allow\"\n[limits]\nconnect_timeout_ms = 5000\n";
+pub const TOML: &str = "[limits]\nconnect_timeout_ms = 5000\n";
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[group(skip)]
@@ -96,6 +96,7 @@ pub fn run(cluster: &mut Cluster, siege: Siege) -> Vec<AttackResult> {
     let (ports, api) = (cluster.node(1).ports, cluster.api(1));
     let listeners = [ports.mqtt, ports.ws, ports.tls, ports.wss];
     let process = Process(cluster.pid(1));
+    crate::cluster::cli::allow_everything(api);
     // The user whose password is guessed.
     let user = format!("{{\"password\": \"{}\"}}", fresh("secret"));
     let (status, said) = http::put(api, "/api/v1/users/ann", &user).expect("an answer");

@@ -167,3 +167,10 @@ pub fn status(api: SocketAddr) -> Option<Status> {
     });
     Some(Status { leader: answer["leader"].as_str().map(str::to_owned), members: members.collect() })
 }
+
+/// Appends the ACL rule that keeps all topics open to all clients, whatever users and authenticators there are.
+#[track_caller]
+pub fn allow_everything(api: SocketAddr) {
+    let said = run_json(api, &["rules", "add", "allow any # $#"], "");
+    assert_eq!(said.code, Some(0), "{said:?}");
+}

@@ -93,6 +93,13 @@ impl Cluster {
         Cluster::set_up(3, setup).expect("links work on every machine")
     }
 
+    /// See [`cli::allow_everything`].
+    #[must_use]
+    pub fn with_open_topics(self) -> Self {
+        cli::allow_everything(self.api(1));
+        self
+    }
+
     /// Joins the nodes to one cluster.
     fn formed(mut self) -> Self {
         let count = self.len();

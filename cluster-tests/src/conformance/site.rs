@@ -89,9 +89,7 @@ impl Grounds {
 
     fn config(&self) -> String {
         let users = self.users.path().display();
-        format!(
-            "{CONFIG}\n[auth]\nscram_users_file = \"{users}\"\nno_match = \"allow\"\nchain = []\nfailed_login_delay_ms = 0\n"
-        )
+        format!("{CONFIG}\n[auth]\nscram_users_file = \"{users}\"\nchain = []\nfailed_login_delay_ms = 0\n")
     }
 
     /// Stops the clusters, and keeps their logs.
@@ -108,8 +106,10 @@ impl Grounds {
     /// # Errors
     /// Those of the case.
     pub fn run(&self, case: &Case, ground: Ground, version: Version) -> Outcome {
-        let single = || serving(self.single.get_or_init(|| Cluster::start_with(1, &self.config())));
-        let three = || serving(self.three.get_or_init(|| Cluster::start_with(3, &self.config())));
+        let single =
+            || serving(self.single.get_or_init(|| Cluster::start_with(1, &self.config()).with_open_topics()));
+        let three =
+            || serving(self.three.get_or_init(|| Cluster::start_with(3, &self.config()).with_open_topics()));
         let ends = |cluster: &Cluster, near: End, far: End| (near(cluster), far(cluster));
         let (near, far) = match ground {
             Ground::Tcp => ends(single(), |c| Transport::Tcp(c.mqtt(1)), |c| Transport::Tcp(c.mqtt(1))),

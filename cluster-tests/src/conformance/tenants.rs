@@ -36,8 +36,9 @@ impl Tenants {
         let ends = TWINS
             .map(|tenant| (Transport::Tcp(listen(0, "tcp", tenant)), Transport::Ws(listen(1, "ws", tenant))));
         let of_bystander = listen(2, "tcp", BYSTANDER);
-        let cluster =
-            Cluster::set_up(3, Setup { toml, node_toml, ..Setup::default() }).expect("plain processes");
+        let cluster = Cluster::set_up(3, Setup { toml, node_toml, ..Setup::default() })
+            .expect("plain processes")
+            .with_open_topics();
         for tenant in TWINS.into_iter().chain([BYSTANDER]) {
             http::json(http::put(cluster.api(1), &format!("/api/v1/tenants/{tenant}"), "{}"));
         }

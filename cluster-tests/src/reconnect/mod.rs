@@ -163,6 +163,8 @@ fn connect_fleet(cluster: &Cluster, node: usize, plan: Plan) -> Fleet {
     let fleet = match plan.logins {
         None => Fleet::start(plan.clients, &[cluster.mqtt(node)]),
         Some(logins) => {
+            // The bystanders are anonymous.
+            crate::cluster::cli::allow_everything(cluster.api(node));
             let credentials = match logins {
                 Logins::Passwords => users::import(cluster.api(node), plan.clients, plan.slow_percent),
                 Logins::Generated => users::generate(cluster.api(node), plan.clients),

@@ -12,9 +12,8 @@ use crate::cluster::{AGREE_TIMEOUT, rookery};
 use crate::load::Credentials;
 use crate::{http, wait};
 
-/// Keeps anonymous bystanders authorized once there are users. Without SCRAM verifiers, a first login does not derive
-/// one in the background.
-pub const TOML: &str = "[auth]\nno_match = \"allow\"\nscram_iterations = 0\n";
+/// Without SCRAM verifiers, a first login does not derive one in the background.
+pub const TOML: &str = "[auth]\nscram_iterations = 0\n";
 
 const PREFIX: &str = "device-";
 /// Memory in KiB and passes of Argon2id: what a node uses for new passwords, and the least that it accepts.

@@ -150,6 +150,24 @@ fn adding_the_first_user_prints_a_warning() {
     assert_eq!((said.code, &*said.stderr), (Some(0), "bob can log in\n"));
 }
 
+#[test]
+fn the_topics_stay_closed_without_the_last_user_or_rule() {
+    for (add, remove, admits_any_name) in
+        [("users add ann", "users rm ann", false), ("rules add allow any other", "rules rm 1", true)]
+    {
+        let mut cluster = Cluster::start(1);
+        for line in [add, remove] {
+            done(&run_json(cluster.api(1), &line.split(' ').collect::<Vec<_>>(), "correct horse\n"));
+        }
+        cluster.node(1).stop();
+        cluster.restart(1);
+        let mut guest = connect(cluster.mqtt(1), &Options::v5("guest")).expect("connects");
+        assert_eq!(guest.publish("t", "x", 1).expect("a PUBACK"), NOT_AUTHORIZED, "{remove}");
+        let former = connect(cluster.mqtt(1), &Options::v5("former").user("ann", "correct horse"));
+        assert_eq!(former.is_ok(), admits_any_name, "{remove}");
+    }
+}
+
 /// What a client of user `ann` with the id `c1` may do.
 struct Case {
     rules: &'static [&'static str],

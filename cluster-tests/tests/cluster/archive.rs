@@ -63,7 +63,7 @@ impl Archived {
         let dir = tempfile::tempdir().expect("a directory");
         let url = format!("file://{}/archive", dir.path().display());
         let config = short_log(&format!(
-            "[auth]\nno_match = 'allow'\n[flows]\nallowed_networks = ['127.0.0.1']\n[archive]\nurl = '{url}'\n{more}\n"
+            "[flows]\nallowed_networks = ['127.0.0.1']\n[archive]\nurl = '{url}'\n{more}\n"
         ));
         let cluster = Cluster::start_with(1, &config);
         archived(cluster.api(1));

@@ -44,10 +44,12 @@ fn cluster(nodes: usize, more: &str) -> (Cluster, tempfile::NamedTempFile, Strin
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     let users = format!("# users\n{}{}", line(ANN), line(BOB));
     file.write_all(users.as_bytes()).expect("written");
+    let toml = format!(
+        "[auth]\nscram_users_file = \"{}\"\nfailed_login_delay_ms = 0\n{more}",
+        file.path().display()
+    );
     // The tests are about log-ins, so everything is allowed afterwards.
-    let open = "no_match = \"allow\"\nfailed_login_delay_ms = 0";
-    let toml = format!("[auth]\nscram_users_file = \"{}\"\n{open}\n{more}", file.path().display());
-    (Cluster::start_with(nodes, &toml), file, users)
+    (Cluster::start_with(nodes, &toml).with_open_topics(), file, users)
 }
 
 fn options() -> Options {
@@ -164,7 +166,7 @@ fn unknown_users_look_like_known_ones() {
 /// current number of iterations, and connected clients stay.
 #[test]
 fn a_weak_verifier_is_replaced_at_a_password_log_in() {
-    let cluster = Cluster::start_with(3, "[auth]\nno_match = \"allow\"\nfailed_login_delay_ms = 0\n");
+    let cluster = Cluster::start_with(3, "[auth]\nfailed_login_delay_ms = 0\n").with_open_topics();
     let (line, name) = (line(ANN), format!("{}:", ANN.0));
     let verifier = line.trim().strip_prefix(&name).expect("a line of this user");
     let user = json!({ "password": ANN.1, "scram": verifier }).to_string();

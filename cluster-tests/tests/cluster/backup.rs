@@ -16,8 +16,6 @@ use cluster_tests::{fresh, http};
 use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(30);
-/// Anonymous clients may do everything that no rule denies.
-const ALLOW: &str = "[auth]\nno_match = \"allow\"\n";
 /// Messages for an offline session. They fit into the write buffer; `backlog.rs` backs up message files.
 const QUEUED: usize = 200;
 const QUEUED_BYTES: usize = 16 << 10;
@@ -91,12 +89,11 @@ fn settings(cluster: &Cluster, i: usize) -> Vec<String> {
 
 #[test]
 fn a_new_cluster_restores_all_data() {
-    let config = format!("{PATIENT}{ALLOW}");
-    let mut new = Cluster::spawned(3, &config);
-    let old = Cluster::start_with(3, &config);
+    let mut new = Cluster::spawned(3, PATIENT);
+    let old = Cluster::start_with(3, PATIENT).with_open_topics();
     let api = old.api(1);
     done(&run_json(api, &["users", "add", "ann"], "correct horse\n"));
-    done(&run_json(api, &["rules", "add", "deny", "any", "publish", "secret/#"], ""));
+    done(&run_json(api, &["rules", "add", "--at", "1", "deny", "any", "publish", "secret/#"], ""));
     done(&run_json(api, &["ban", "add", "client", "mallory"], ""));
 
     let mut source = connect(&old, 2, &Options::v5(&fresh("source")));
@@ -169,7 +166,7 @@ fn a_new_cluster_restores_all_data() {
     });
     let set = settings(&old, 1);
     let found = check(&file);
-    for (what, count) in [("sessions", 6), ("retained_messages", 10), ("users", 1), ("rules", 1), ("bans", 1)]
+    for (what, count) in [("sessions", 6), ("retained_messages", 10), ("users", 1), ("rules", 2), ("bans", 1)]
     {
         assert_eq!(found[what], count, "{what} of {found}");
     }

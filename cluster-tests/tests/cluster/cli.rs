@@ -23,8 +23,6 @@ use crate::site_list::REPORT;
 use crate::streams_admin::reject;
 
 const SOON: Duration = Duration::from_secs(20);
-/// Clients with and without a user have the same rights.
-const OPEN: &str = "[auth]\nno_match = \"allow\"\n";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -443,11 +441,12 @@ fn leave(cluster: &mut Cluster, operator: &mut Operator) {
 }
 
 fn every_command(form_: Form) {
-    let mut cluster = Cluster::spawned(4, &format!("{PATIENT}{OPEN}"));
+    let mut cluster = Cluster::spawned(4, PATIENT);
     let folder = cluster.path().to_owned();
     let mut operator = Operator::new(form_, cluster.api(1));
     form(&mut cluster, &mut operator);
     settings(&folder, &mut operator);
+    operator.run("rules set", "-", "allow any # $#\n");
     flows(&folder, &mut operator);
     streams_and_queues(&cluster, &mut operator);
     clients(&cluster, &mut operator);
@@ -487,7 +486,7 @@ fn every_command_prints_json_that_matches_its_schema() {
 
 #[test]
 fn failures_have_their_exit_codes() {
-    let mut cluster = Cluster::start_with(3, &format!("{PATIENT}{OPEN}"));
+    let mut cluster = Cluster::start_with(3, PATIENT);
     let mut operator = Operator::new(Form::Table, cluster.api(1));
     let url = format!("--url mqtt://{}", cluster.mqtt(1));
     operator.run("rules set", "-", "deny any publish secret/#\nallow any #\n");

@@ -16,8 +16,7 @@ const STEP_MS: u64 = 7_200_000;
 #[test]
 fn rows_and_restores_use_the_true_date_after_a_correction_and_an_alarm_names_the_streams() {
     let dir = tempfile::tempdir().expect("a directory");
-    let config =
-        format!("[auth]\nno_match = 'allow'\n[archive]\nurl = 'file://{}/archive'\n", dir.path().display());
+    let config = format!("[archive]\nurl = 'file://{}/archive'\n", dir.path().display());
     let clock = WallClock::new().expect("a clock");
     let mut cluster = Cluster::start_with(1, &config);
     cluster.node(1).stop();

@@ -171,7 +171,6 @@ fn authentication_changes_without_dropping_clients() {
         "auth.required = true".to_owned(),
         "auth.chain = [\"jwt\"]".to_owned(),
         "auth.failed_login_delay_ms = 0".to_owned(),
-        "auth.no_match = \"allow\"".to_owned(),
         format!("auth.jwt.secret_file = {secret:?}"),
     ];
     rig.change(&with_tokens);
@@ -185,10 +184,15 @@ fn authentication_changes_without_dropping_clients() {
     log_in(SECRETS[1]).expect("connects");
     log_in(SECRETS[0]).expect_err("the previous secret");
 
-    // Permissions are checked again for connected clients.
-    assert_eq!(old.publish("a", "x", 1).expect("allowed"), 0x10);
-    rig.change(&lines(&["auth.no_match = \"deny\""]));
+    // The topics are closed for connected clients too, and stay so without the authenticator.
     assert_eq!(old.publish("a", "x", 1).expect("an answer"), NOT_AUTHORIZED);
+    eventually("the cluster to remember", SOON, || {
+        rig.cluster.node(1).log().contains("the topics are closed").then_some(())
+    });
+    rig.change(&lines(&["auth.required = false", "auth.chain = []", "auth.jwt.secret_file = \"\""]));
+    assert_eq!(old.publish("a", "x", 1).expect("an answer"), NOT_AUTHORIZED);
+    cluster_tests::cluster::cli::allow_everything(rig.cluster.api(1));
+    assert_eq!(old.publish("a", "x", 1).expect("allowed"), 0x10);
 
     // Another certificate in other files.
     let other = tls::Authority::new("another");

@@ -96,7 +96,7 @@ fn delayed_messages_survive_the_leader_and_a_restart_of_all_nodes() {
 
 #[test]
 fn rules_of_the_topic_count_when_it_is_sent_and_when_it_is_due() {
-    let cluster = Cluster::start_with(1, "[auth]\nno_match = \"allow\"\n");
+    let cluster = Cluster::start(1);
     let api = cluster.api(1);
     let mut client = Client::connect(cluster.mqtt(1), &Options::v5("client")).expect("connects");
     assert_eq!(client.subscribe(&[("#", 1)]).expect("SUBACK"), [1]);
@@ -186,9 +186,10 @@ fn one_client_cannot_fill_the_store() {
 
 #[test]
 fn a_rule_can_deny_delaying() {
-    let cluster = Cluster::start_with(1, "[auth]\nno_match = \"deny\"\n");
+    let cluster = Cluster::start(1);
     let api = cluster.api(1);
-    let rules = json!({ "rules": ["allow publish own/%c", "deny client sensor publish $delayed/#"] });
+    let rules =
+        json!({ "rules": ["allow unchecked publish own/%c", "deny client sensor publish $delayed/#"] });
     call(http::put(api, "/api/v1/rules", &rules.to_string()));
     for (client_id, topic, allowed) in [
         ("sensor", "$delayed/60/own/sensor", false),
@@ -205,7 +206,7 @@ fn a_rule_can_deny_delaying() {
 
 #[test]
 fn messages_are_cancelled_by_user_client_or_filter() {
-    let cluster = Cluster::start_with(1, "[auth]\nno_match = \"allow\"\n");
+    let cluster = Cluster::start(1).with_open_topics();
     let api = cluster.api(1);
     call(http::put(api, "/api/v1/users/ann", r#"{"password":"made-up-password"}"#));
     let ann = Options::v5("phone").user("ann", "made-up-password");

@@ -12,7 +12,7 @@ use cluster_tests::wait::eventually;
 const DAY_S: i32 = 86_400;
 const SOON: Duration = Duration::from_secs(20);
 /// The uptime of the test machine must not matter.
-const CONFIG: &str = "time_sync_wait_s = 0\n[auth]\nno_match = 'allow'\n";
+const CONFIG: &str = "time_sync_wait_s = 0\n";
 const WAIT: &str = "ROOKERY__CLUSTER__TIME_SYNC_WAIT_S";
 
 /// A stopped cluster with a session, a queued message and an API key that last a week, and a message that does not expire.

@@ -122,7 +122,7 @@ fn behind_nginx_rules_bans_and_login_limits_use_the_client_address() {
     tls::install(dir.path());
     let [cert, key] = [tls::CERT_FILE, tls::KEY_FILE].map(|name| dir.path().join(name));
     let toml = format!(
-        "[auth]\nallow_anonymous = true\nno_match = \"deny\"\nfailed_login_delay_ms = 0\nfailed_logins_burst = 2\n\
+        "[auth]\nallow_anonymous = true\nfailed_login_delay_ms = 0\nfailed_logins_burst = 2\n\
          failed_login_forgiven_ms = 3600000\n{}cert_file = {cert:?}\nkey_file = {key:?}\n",
         listener("wss.ingress", upstream, "x-forwarded-for")
     );

@@ -17,8 +17,6 @@ use serde_json::{Value, json};
 
 /// Time for changes by clients to be visible on all nodes.
 const SEEN: Duration = Duration::from_secs(20);
-/// Clients with and without a user have the same rights.
-const OPEN: &str = "[auth]\nno_match = \"allow\"\n";
 /// Sessions in the listing (override with `ROOKERY_LISTED`), and sessions that come and go meanwhile.
 const CROWD: usize = 1_000;
 const PASSERS: usize = 50;
@@ -177,7 +175,7 @@ fn expect_queue(cluster: &Cluster, node: usize) {
 
 #[test]
 fn clients_of_all_nodes_are_found_from_each() {
-    let mut cluster = Cluster::start_with(3, &format!("{PATIENT}{OPEN}"));
+    let mut cluster = Cluster::start_with(3, PATIENT).with_open_topics();
     done(&run_json(cluster.api(1), &["users", "add", "ann"], "pw\n"));
     let mut away = Client::connect(cluster.mqtt(2), &Options::v5("away").persistent()).expect("connects");
     away.subscribe(&[("home/away", 1)]).expect("SUBACK");

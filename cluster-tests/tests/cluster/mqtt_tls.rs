@@ -103,7 +103,7 @@ fn a_wrong_scheme_or_missing_ca_is_explained() {
 
 #[test]
 fn a_client_presents_its_certificate() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start(1).with_open_topics();
     let ca_file = cluster.ca_file();
     cluster.node(1).stop();
     cluster.node(1).configure_tls(&format!("ca_file = {ca_file:?}\nrequire_client_cert = true"));

@@ -91,7 +91,7 @@ fn a_client_that_has_never_connected_finds_its_messages() {
 
 #[test]
 fn the_clients_of_a_user_follow_its_groups() {
-    let cluster = Cluster::start_with(3, "[auth]\nno_match = \"allow\"");
+    let cluster = Cluster::start(3).with_open_topics();
     ask(&cluster, 1, "PUT", "/api/v1/users/ann", &json!({ "password": "secret" }));
     let as_ann = |options: Options| options.user("ann", "secret");
     let away = as_ann(Options::v5(&fresh("away")).persistent());

@@ -201,10 +201,10 @@ struct Operator {
 impl Operator {
     fn start() -> Self {
         let toml = format!(
-            "[auth]\nallow_anonymous = true\nno_match = \"allow\"\nfailed_login_delay_ms = 0\n\
+            "[auth]\nallow_anonymous = true\nfailed_login_delay_ms = 0\n\
              chain = [\"jwt\", \"users\"]\n[auth.jwt]\nsecret = {SECRET:?}\ntenant_claim = \"org\"\n"
         );
-        let cluster = Cluster::start_with(NODES.len(), &toml);
+        let cluster = Cluster::start_with(NODES.len(), &toml).with_open_topics();
         let root = json!({ "name": "root", "role": "admin" }).to_string();
         let added = http::json(http::post(cluster.api(1), "/api/v1/apikeys", &root));
         Self { cluster, key: added["secret"].as_str().expect("a secret").to_owned() }

@@ -24,7 +24,7 @@ fn run(cluster: &Cluster, command: &str, code: i32) -> String {
 }
 
 fn start_center(users: &[&str]) -> Cluster {
-    let center = Cluster::start_with(1, "[auth]\nno_match = \"allow\"\n");
+    let center = Cluster::start(1).with_open_topics();
     for user in users {
         run(&center, &format!("users add {user}"), 0);
     }

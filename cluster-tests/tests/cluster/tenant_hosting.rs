@@ -143,6 +143,8 @@ fn a_tenant_manages_its_rules_and_flows_by_local_names() {
     }
     assert_eq!(ours.subscribe(&[("else", 1)]).expect("SUBACK"), [NOT_AUTHORIZED]);
     assert_eq!(root.send("PUT rules?tenant=acme", &json!({ "rules": [] })).0, 400);
+    acme.call("PUT rules", &json!({ "rules": [] }));
+    assert_eq!(ours.publish("else", "x", 1).expect("PUBACK"), NOT_AUTHORIZED, "without its last allow rule");
 }
 
 #[test]

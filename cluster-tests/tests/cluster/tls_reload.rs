@@ -75,7 +75,7 @@ fn a_certificate_is_replaced_under_a_thousand_connections() {
 #[test]
 #[ignore = "release: many clients"]
 fn a_certificate_is_revoked_under_a_thousand_connections() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start(1).with_open_topics();
     let (ca, crl) = (cluster.ca_file(), cluster.path().join(CRL_FILE));
     fs::write(&crl, authority().revoke(&[])).expect("written");
     cluster.node(1).stop();

@@ -111,7 +111,7 @@ fn a_job_survives_its_nodes_and_any_permitted_connection_can_complete_it() {
     for user in ["ann", "bob"] {
         put(api, &format!("users/{user}"), &json!({ "password_hash": CHEAP }));
     }
-    put(api, "rules", &json!({ "rules": ["allow user ann subscribe jobs/#"] }));
+    put(api, "rules", &json!({ "rules": ["allow user ann consume jobs/#", "allow user bob subscribe #"] }));
     let [mut ann, mut bob] =
         ["ann", "bob"].map(|user| connect(at, &Options::v5(user).user(user, "password")));
     assert_eq!(bob.subscribe(&[("$worker/jobs/#", 1)]).expect("SUBACK"), [0x87]);

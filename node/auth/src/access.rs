@@ -8,17 +8,6 @@ use parking_lot::Mutex;
 use super::guesses::{FailureHistory, Guess, LoginFailures, LoginSource, LoginThrottle};
 use super::{Banned, Chain, Exchange, Failure, Judge, Login, Mechanism, NONCE_BYTES, Nonce};
 
-/// What applies if no rule matches.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NoMatch {
-    /// Clients may do nothing if they could have authenticated, because this node authenticates clients or
-    /// the cluster has users. Otherwise they may do everything.
-    #[default]
-    Auto,
-    Allow,
-    Deny,
-}
-
 /// What happens to a publish, or to a 3.x subscription, that is not allowed, if the protocol has no way to
 /// tell the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -40,6 +40,7 @@ enum Action {
     Publish,
     #[serde(alias = "sub")]
     Subscribe,
+    Consume,
     All,
 }
 
@@ -104,6 +105,8 @@ fn rule(item: &Value) -> Result<Rule, RuleError> {
     let actions = match entry.action {
         Action::Publish => publish,
         Action::Subscribe => Actions::SUBSCRIBE,
+        Action::Consume => Actions::CONSUME,
+        Action::All if effect == Effect::Allow => Actions::ANY,
         Action::All => publish.and(Actions::SUBSCRIBE),
     };
     let topics = entry.topic.map_or(entry.topics, |topic| vec![topic]);
@@ -213,6 +216,7 @@ mod tests {
                 json!({"pub": ["a", "b/%u"], "sub": ["c/#"], "all": ["d"]}),
                 vec!["allow publish,retain a b/%u", "allow subscribe c/#", "allow any d", "deny any #"],
             ),
+            (json!([{"permission": "allow", "action": "consume", "topic": "t"}]), vec!["allow consume t"]),
             (json!({}), vec!["deny any #"]),
         ] {
             assert_eq!(lines(&acl), rules, "{acl}");

@@ -35,7 +35,7 @@ mod subscriptions;
 mod username;
 mod users;
 
-pub use access::{Access, ClientIds, Denied, NoMatch};
+pub use access::{Access, ClientIds, Denied};
 pub use acl::{RULES_MAX, read_acl};
 pub use assignment::{INVALID_TENANT, NO_TENANT, TenantField};
 pub use authenticator::{Authenticator, Count, Judge, Login, Password, Principal, Verdict};
@@ -56,8 +56,8 @@ pub use prepare::{NotPrepared, canonical, is_same_name, prepare};
 pub use revision::CredentialRevision;
 pub use role::Role;
 pub use rules::{
-    Actions, Ask, Effect, KnownNames, Membership, Rule, RuleError, RuleSyntaxError, Rules, Subject,
-    TENANT_RULES_MAX, TopicPattern,
+    Actions, Ask, Effect, InheritedQueue, KnownNames, Membership, Refusal, Rule, RuleError, RuleIndex,
+    RuleSyntaxError, Rules, Subject, TENANT_RULES_MAX, TopicPattern,
 };
 pub use scope::{GroupScope, OutOfScope, ScopeError, TopicScope};
 pub use secret::SecretHash;

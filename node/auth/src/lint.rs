@@ -1,5 +1,5 @@
 //! Finds names and topic filters that are valid, but were almost certainly meant as something else, such as `'*'` or
-//! `a,b`. MQTT allows nearly any text in both, so these are warnings: a client may really have such a name.
+//! `a,b`. MQTT allows nearly any text in both, so a client may really have such a name.
 
 use mqtt::tenant;
 
@@ -49,7 +49,8 @@ pub fn filter(filter: &str, placeholders: Placeholders) -> Option<String> {
     Some(format!("the topic filter {:?} {mistake}", abridged(filter)))
 }
 
-pub(crate) fn abridged(text: &str) -> String {
+/// The text as a warning quotes it.
+pub fn abridged(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),

@@ -8,7 +8,7 @@ use ipnet::{IpNet, Ipv4Net};
 use util::settings::Unexpected;
 
 /// An IP address or network. An IPv4-mapped IPv6 address counts as IPv4.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Network(IpNet);
 
 impl Network {

@@ -12,7 +12,7 @@ use util::settings::{Input, Setting, SettingError, Values, quote, unquoted, word
 use util::text;
 use zeroize::Zeroizing;
 
-use crate::{CertificateName, CertificateTenant, ClientIds, Denied, HashScheme, Network, NoMatch, Password};
+use crate::{CertificateName, CertificateTenant, ClientIds, Denied, HashScheme, Network, Password};
 
 word_setting!(CertificateName {
     CommonName = "common_name",
@@ -25,7 +25,6 @@ word_setting!(CertificateTenant {
     Organization = "organization",
     OrganizationalUnit = "organizational_unit"
 });
-word_setting!(NoMatch { Auto = "auto", Allow = "allow", Deny = "deny" });
 word_setting!(Denied { Ignore = "ignore", Disconnect = "disconnect" });
 word_setting!(ClientIds { Any = "any", User = "user", UserPrefix = "user_prefix" });
 written_setting!(

@@ -46,6 +46,7 @@ impl Broker {
     ) {
         let node = &self.node;
         spawn_until(stop, node.clone().raise_feature_level(members_if_leader.clone()));
+        spawn_when_serving(node, stop, self.acl.clone().maintain_default_policy(members_if_leader.clone()));
         let leader =
             LeaderDuties { node: node.clone(), delayed: self.delayed.clone(), index: self.index.clone() };
         spawn_when_serving(node, stop, leader.run(members_if_leader));

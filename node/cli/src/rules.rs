@@ -18,6 +18,8 @@ use super::exit::{Exit, Failure};
 use super::{input, out, warnings};
 
 pub(super) const PATH: &str = "/api/v1/rules";
+const OVERRIDABLE: &str = "note: the first matching rule wins, so an earlier allow rule may override this deny rule for \
+                           some clients.\nVerify with `rookery acl check`, or insert it first with `rookery rules add --at 1`.";
 
 /// The rules of an ACL file.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -45,21 +47,23 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
             let tenant = api.api.tenant.clone();
             let rule = parse_arguments(&rule, tenant.as_ref())?;
             let api = Api::new(api.api).cluster_wide().await;
-            let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
+            let list: RuleList = api.get(PATH).await?;
             // A second copy would never decide anything, and a script may run this again.
-            if at.is_none() && rules.contains(&rule) {
-                return show(&RuleList { revision, rules, warnings }, format);
+            if at.is_none() && is_in_force(&list, &rule) {
+                return show(&list, format);
             }
+            let RuleList { revision, mut rules, warnings, .. } = list;
             warnings::mute(&warnings);
-            if at.is_none() {
-                warn_if_overridable(&rules, &rule);
-            }
+            let is_overridable = at.is_none() && is_overridable(&rules, &rule);
             let at = at.map_or(rules.len(), |at| at - 1);
             if at > rules.len() {
                 return Err(no_such_rule(at + 1, rules.len()));
             }
             rules.insert(at, rule);
             set(&api, rules, Some(revision), format).await?;
+            if is_overridable {
+                out::say(OVERRIDABLE);
+            }
             if let Some(tenant) = tenant
                 && is_operator(&api).await
             {
@@ -78,7 +82,7 @@ pub async fn run(command: RulesCommand, format: Format) -> Result<(), Failure> {
                 return Err(Failure::new(Exit::Usage, what));
             }
             let api = Api::new(api.api);
-            let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
+            let RuleList { revision, mut rules, warnings, .. } = api.get(PATH).await?;
             warnings::mute(&warnings);
             if number > rules.len() {
                 return Err(no_such_rule(number, rules.len()));
@@ -195,15 +199,20 @@ pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failur
         return Ok(());
     }
     let api = api.cluster_wide().await;
-    let RuleList { revision, mut rules, warnings } = api.get(PATH).await?;
+    let list: RuleList = api.get(PATH).await?;
+    new.retain(|rule| !is_in_force(&list, rule));
+    let RuleList { revision, mut rules, warnings, .. } = list;
     warnings::mute(&warnings);
-    new.retain(|rule| !rules.contains(rule));
     if !new.is_empty() {
+        let mut has_overridable = false;
         for rule in &new {
-            warn_if_overridable(&rules, rule);
+            has_overridable |= is_overridable(&rules, rule);
             rules.push(rule.clone());
         }
         Request::set_rules(&rules, Some(revision)).execute(&api).await?;
+        if has_overridable {
+            out::say(OVERRIDABLE);
+        }
     }
     for rule in new {
         out::say(&format!("added ACL rule: {}", out::printable(&rule)));
@@ -211,14 +220,17 @@ pub(super) async fn append(api: &Api, mut new: Vec<String>) -> Result<(), Failur
     Ok(())
 }
 
-/// A `deny` appended after a broad `allow` has no effect, and nothing else would reveal that.
-fn warn_if_overridable(earlier: &[String], appended: &str) {
-    if appended.starts_with("deny ") && earlier.iter().any(|rule| rule.starts_with("allow ")) {
-        out::say(
-            "note: the first matching rule wins, so an earlier allow rule may override this deny rule.\n\
-             Verify with `rookery acl check`, or insert it first with `rookery rules add --at 1`.",
-        );
-    }
+/// Whether the list has the rule already. A void deny rule does not count, so that adding it again is refused.
+fn is_in_force(list: &RuleList, rule: &str) -> bool {
+    let quoted = format!("rule `{}`", auth::lint::abridged(rule));
+    let is_void =
+        rule.starts_with("deny ") && list.warnings.iter().any(|warning| warning.starts_with(&quoted));
+    !is_void && list.rules.iter().any(|stored| stored == rule)
+}
+
+/// The node refuses a deny rule that an earlier one overrides for all its clients, but not for only some.
+fn is_overridable(earlier: &[String], appended: &str) -> bool {
+    appended.starts_with("deny ") && earlier.iter().any(|rule| rule.starts_with("allow "))
 }
 
 fn no_such_rule(number: usize, count: usize) -> Failure {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use auth::{Actions, Effect, Network, Rule, RuleError, TopicPattern};
+use auth::{Actions, Effect, KnownNames, Network, Rule, RuleError, Rules, TopicPattern};
 use mqtt::{QoS, tenant};
 
 use crate::mount::{Unmounted, unmount};
@@ -281,7 +281,8 @@ impl Acl {
             return Vec::new();
         }
         self.note_narrowed_subscriptions(notes);
-        merged.iter().map(|entry| entry.rule().expect("invalid entries were removed")).collect()
+        let rules = merged.iter().map(|entry| entry.rule().expect("invalid entries were removed")).collect();
+        acceptable(&Rules(rules), users, |_, what| notes.note(at, what))
     }
 
     fn note_narrowed_subscriptions(&self, notes: &mut Notes) {
@@ -294,6 +295,36 @@ impl Acl {
             }
         }
     }
+}
+
+/// The same decisions as rules that a node accepts. An unreachable deny rule is left out. Another that the node would
+/// refuse becomes `unchecked`, because devices may depend on it, and is reported with its position.
+pub(crate) fn acceptable(
+    rules: &Rules,
+    users: &BTreeMap<String, User>,
+    mut report: impl FnMut(usize, String),
+) -> Vec<Rule> {
+    let tenants: BTreeMap<&str, &str> =
+        users.keys().filter_map(|name| tenant::split_name(name)).map(|(of, user)| (user, of)).collect();
+    let known = KnownNames {
+        // The node gets the rules before the users, so it cannot tell that an odd name is real.
+        has_user: &|_| false,
+        tenant_of_user: &|user| {
+            tenants.get(user).filter(|_| !users.contains_key(user)).map(|&of| of.to_owned())
+        },
+        binds_client_ids: false,
+        ..KnownNames::ANYTHING
+    };
+    let mut accepted: Vec<Option<Rule>> = rules.0.iter().cloned().map(Some).collect();
+    for refusal in rules.refusals(&Rules::default(), known, Rule::to_string) {
+        let rule = &mut accepted[refusal.position];
+        *rule = rule.take().filter(|_| !refusal.is_unreachable).map(Rule::unchecked);
+        if let Some(rule) = rule {
+            let shown = auth::lint::abridged(&rule.to_string());
+            report(refusal.position, format!("`{shown}` keeps its behavior, but {}", refusal.mistake));
+        }
+    }
+    accepted.into_iter().flatten().collect()
 }
 
 /// Whether the entry makes a rule that the API accepts.

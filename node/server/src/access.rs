@@ -15,7 +15,7 @@ use auth_backends::{DatabaseConfig, HttpAuthConfig, JwtConfig};
 use broker::{Broker, LogInRules, Permissions};
 use config::{AuthMethod, ClientsConfig, Config, DevicesPerUser, OnConflict};
 use session::{NoticeTemplate, ReplacedNotice};
-use state::ConflictPolicy;
+use state::{Authentication, ConflictPolicy};
 use tokio::runtime::Handle;
 use tracing::info;
 use util::env;
@@ -180,7 +180,15 @@ pub(super) fn permissions(config: &Config) -> Permissions {
         || config.auth_jwt.is_set()
         || config.auth_http.url.is_some()
         || config.auth_database.url.is_some();
-    Permissions { no_match: auth.no_match, asks }
+    let verifies_certificates =
+        config.listeners.enabled().any(|(_, listener)| listener.tls.is_some_and(|tls| tls.ca_file.is_some()));
+    let authentication = match (asks, verifies_certificates) {
+        (true, _) => Authentication::Logins,
+        (false, true) => Authentication::Certificates,
+        (false, false) => Authentication::None,
+    };
+    let ignores_users = !auth.chain.contains(&AuthMethod::Users);
+    Permissions { authentication, ignores_users }
 }
 
 pub(super) fn log_in_rules(config: &ClientsConfig) -> LogInRules {

@@ -114,6 +114,9 @@ pub use cluster::rebalance::distribution::{Distribution, NodeShare};
 pub use cluster::rebalance::{Rebalance, RebalanceCommand, RebalanceEnd, RebalanceOptions, ShedOrder};
 pub use cluster::runs::{RunId, RunPosition};
 pub use cluster::settings::apply_locks::{APPLY_LOCK_TTL_MS, LockAction};
+pub use cluster::settings::default_policy::{
+    AccessReport, Authentication, DefaultPolicy, DefaultPolicyChange, KnownWorker,
+};
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;

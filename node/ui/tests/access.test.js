@@ -66,8 +66,11 @@ test('rules are moved, and say why', async () => {
   assert.equal(await page.locator('[aria-invalid=true]').inputValue(), 'dney publish home/door');
   await page.getByLabel('Rule 2', { exact: true }).fill('deny publish home/door');
   await save();
-  await page.getByText('ACL rules applied on all nodes.').waitFor();
   await page.getByText('always matches first').waitFor();
+  assert.equal(await page.locator('[aria-invalid=true]').inputValue(), 'deny publish home/door');
+  await page.getByLabel('Rule 2', { exact: true }).fill('deny unchecked publish home/door');
+  await save();
+  await page.getByText('ACL rules applied on all nodes.').waitFor();
   const ask = async (answer) => {
     await page.getByLabel('Topic', { exact: true }).fill('home/door');
     await page.getByRole('button', { name: 'Check' }).click();

@@ -1,7 +1,7 @@
 // Counting, sorting and restricting the clients of a whole cluster.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { after, before } from 'node:test';
+import { after, afterEach, beforeEach } from 'node:test';
 import { end, open } from './browser.js';
 import { overflowing, violations } from './checks.js';
 import { silent } from './mqtt.js';
@@ -15,13 +15,14 @@ describe('60 clients on three nodes', () => {
   const ids = Array.from({ length: 60 }, (_, at) => `c${(at * 7) % 60}`);
   const sockets = [];
   let nodes, stop;
-  before(async () => {
+  // A cluster remembers that it had users.
+  beforeEach(async () => {
     ({ nodes, stop } = await ownCluster());
     for (const [at, id] of ids.entries())
       sockets.push((await silent(nodes[at % 3], id, 't')).on('error', () => {}));
   });
-  after(() => {
-    for (const socket of sockets) socket.destroy();
+  afterEach(() => {
+    for (const socket of sockets.splice(0)) socket.destroy();
     return stop();
   });
   const get = async (path) => (await fetch(`${nodes[0].url}api/v1/${path}`)).json();
@@ -46,10 +47,6 @@ describe('60 clients on three nodes', () => {
       'x',
       ...args,
     ]).status;
-  function resetAccess() {
-    assert.equal(cli(['users', 'rm', 'ann']).status, 0);
-    assert.equal(cli(['rules', 'set', '-', '--allow-empty']).status, 0);
-  }
 
   test('the total, order and node filter cover all pages', async () => {
     const { page, faults, close } = await open(`${nodes[0].url}#/clients`);
@@ -79,13 +76,12 @@ describe('60 clients on three nodes', () => {
     assert.match(add().stderr, /Connected clients affected: 60\./);
     assert.equal(add().stderr, 'ann can log in\n');
     assert.deepEqual((await get('rules')).rules, ['allow any a']);
-    assert.match(add('--rule', 'deny user ann any a').stderr, /earlier allow rule may override/);
-    assert.match(cli(['rules', 'add', 'deny any a']).stderr, /earlier allow rule may override/);
+    assert.match(add('--rule', 'deny user ann any a').stderr, /always matches first/);
+    assert.match(cli(['rules', 'add', 'deny any a/#']).stderr, /earlier allow rule may override/);
     assert.equal(cli(['rules', 'add', '--at', '1', 'deny any b']).stderr, '');
     const hash = `$salted-sha256$prefix$AAAA$${'A'.repeat(43)}=`;
     const { stderr } = cli(['users', 'import', '-'], `ann:${hash}\nb\u0007b:${hash}\n`);
     assert.match(stderr, /user "b.+b": the username .*\(1 of 2 users imported\)/);
-    resetAccess();
   });
 
   for (const keepAccess of [true, false]) {
@@ -111,7 +107,6 @@ describe('60 clients on three nodes', () => {
       assert.equal(publish('probe') === 0, keepAccess);
       assert.notEqual(publish('probe', '-u', 'unknown'), 0);
       assert.ok(sockets.every((socket) => !socket.closed));
-      resetAccess();
       await close();
     });
   }
@@ -120,7 +115,6 @@ describe('60 clients on three nodes', () => {
     assert.equal(cli(['users', 'add', 'ann', '--rule', 'allow user ann any #'], 'secret').status, 0);
     assert.notEqual(publish('refused'), 0);
     assert.notEqual(publish('refused', '-u', 'unknown'), 0);
-    resetAccess();
     const { page, close } = await open(`${nodes[0].url}#/clients/refused`, { chinese: true });
     for (const text of ['新建会话', '登录被拒绝：用户名或密码错误', '其发布的 1 条消息：被 ACL 拒绝']) {
       await page.getByText(text).first().waitFor();

@@ -10,7 +10,7 @@ const KEPT = new Set(
     'Rookery Raft QoS mTLS KiB MiB GiB WebSocket Webhook Receive Maximum',
     'PostgreSQL MySQL MariaDB Kafka Redis OpenSearch Elasticsearch InfluxDB ClickHouse TimescaleDB Sparkplug',
     // ACL syntax.
-    'allow deny user client address anonymous publish subscribe retain any',
+    'allow deny user client address anonymous publish subscribe retain consume any',
     // Examples of input.
     'earliest news log ff topic publisher',
   ].flatMap((line) => line.split(' ')),

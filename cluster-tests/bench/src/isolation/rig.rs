@@ -26,13 +26,12 @@ const NODES: usize = 3;
 pub const LIMITS: ContainerLimits = ContainerLimits { memory_bytes: 384 << 20, volume_bytes: 1 << 30 };
 /// The limit that a node derives from its container.
 pub const MEMORY_LIMIT_BYTES: u64 = LIMITS.memory_bytes / 5 * 4;
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 3] = [
     // A debug build of the harness would override this default.
     "cluster.raft_threads=0",
     // So that a short trial has snapshots, and a node that was down needs one.
     "cluster.snapshot_log_bytes=16777216",
     "cluster.kept_log_bytes=1048576",
-    "auth.no_match=allow",
 ];
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,14 +57,10 @@ impl Rig {
             settings.push("archive.retention_s=10".into());
         }
         let setup = Setup { container: Some(LIMITS), settings, ..Setup::default() };
-        let mut cluster = Cluster::set_up(NODES, setup).map_err(io::Error::other)?;
+        let mut cluster = Cluster::set_up(NODES, setup).map_err(io::Error::other)?.with_open_topics();
         let leader = cluster.leader();
         let roles = [0, 1, 2].map(|offset| (leader - 1 + offset) % NODES + 1);
-        let rig = Rig { cluster, roles, scale, _archive: archive };
-        for filter in ["#", "$presence/#"] {
-            rig.site().command(&["rules", "add", &format!("allow user * any {filter}")])?;
-        }
-        Ok(rig)
+        Ok(Rig { cluster, roles, scale, _archive: archive })
     }
 
     fn site(&self) -> Site<'_> {

@@ -24,7 +24,7 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 const ACL: [&str; 4] = [
     "allow user backend any # $#",
     "allow user * any devices/${username}/#",
-    "allow user * subscribe broadcast orders/#",
+    "allow user * subscribe,consume broadcast orders/#",
     "allow user * any tenant/#",
 ];
 

@@ -157,7 +157,7 @@ fn an_export_reproduces_a_cluster_in_production_with_its_users_locked() {
 fn entries_that_cannot_work_get_one_warning_each() {
     let (_cluster, shell) = start(1);
     let file = r#"
-        acl.rules = ["deny user '*' publish a", "deny tenant acne any a", "deny tenant acme any a"]
+        acl.rules = ["allow user '*' publish a", "allow tenant acne any a", "deny tenant acme any a"]
         tenants.acme = {}
         streams.s.filters = ["plant/*"]
         groups.g = { subscriptions = [], members = ["zoë,bob"] }
@@ -323,4 +323,15 @@ fn pruning_spares_generated_users_and_tenants_and_an_invalid_plan_changes_nothin
     let plan = shell.apply(&FILE.replace("[users.\"$tenant/acme/bob\"]", ""), "--prune", 0).stdout;
     assert!(plan.ends_with("remove tenants.unused\nplan: 0 to create, 1 to update, 1 to remove\n"), "{plan}");
     assert_eq!(shell.export(), before);
+}
+
+#[test]
+fn a_deny_rule_that_cannot_match_is_refused_before_anything_changes() {
+    let (_cluster, shell) = start(1);
+    let file = "streams.s.filters = ['a']\nacl.rules = ['allow any #', 'deny any secret']";
+    for options in ["--dry-run", ""] {
+        let output = shell.apply(file, options, 2);
+        assert!(output.stderr.contains("rule 2: `deny any secret`: the earlier rule"), "{output:?}");
+    }
+    assert!(!shell.export().contains("streams.s"));
 }

@@ -15,7 +15,7 @@ const PRESENCE_USERS_MAX = 1_000
  */
 export function authenticate(directory, secret, { client_id, username, password }) {
   if (username === AGENT_USER && isSecret(password, secret)) {
-    return { result: 'allow', acl: [`allow subscribe ${JOBS}`, 'deny any #'] }
+    return { result: 'allow', acl: [`allow consume ${JOBS}`, 'deny any #'] }
   }
   const device = directory.device(password)
   if (!device || device.clientid !== client_id) return { result: 'deny' }
@@ -42,7 +42,6 @@ export function authenticate(directory, secret, { client_id, username, password 
     claims: { org },
     acl: [
       // The stream needs no rule: a reader gets only the topics that the device may subscribe to.
-      'deny subscribe $queue/# $worker/#',
       `allow publish ${[...topics('im/u/+', 'typing/u/+'), ...shared].join(' ')}`,
       `allow subscribe ${readable.join(' ')}`,
       'deny any #'

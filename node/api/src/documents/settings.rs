@@ -131,6 +131,9 @@ pub struct RuleList {
     /// One warning for each rule that is probably a mistake, such as one that matches nobody. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Whether `auth.client_ids` ties client IDs to users, so that a rule may rely on `${clientid}`. Absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub binds_client_ids: bool,
 }
 
 /// Body of `PUT /api/v1/rules`.
@@ -187,7 +190,7 @@ pub struct CheckRequest {
     pub common_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// `publish` or `subscribe`.
+    /// `publish`, `subscribe` or `consume`.
     pub action: String,
     /// A topic to publish to, or a filter to subscribe to.
     pub topic: String,

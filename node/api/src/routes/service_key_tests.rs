@@ -174,7 +174,7 @@ async fn a_scoped_key_manages_only_groups_within_its_filter() {
         json!([{ "name": "own", "subscriptions": ["chat/${group}/#"], "members": 1 }])
     );
 
-    admin(&here, "PUT", "/api/v1/rules", json!({ "rules": ["allow any chat/# other/${group}"] })).await;
+    admin(&here, "PUT", "/api/v1/rules", json!({ "rules": ["allow any chat/# other other/${group}"] })).await;
     assert_eq!(service.send("POST", "/api/v1/groups/own/members", join()).await.0, 403);
     let unscoped = Service::new(&here, "all", "groups", None).await;
     assert_eq!(unscoped.send("POST", "/api/v1/groups/mixed/members", join()).await.0, 200);

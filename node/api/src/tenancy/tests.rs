@@ -260,7 +260,8 @@ async fn a_tenants_key_cannot_change_authentication_for_the_cluster_or_use_up_it
     assert_eq!(key.send("POST users", user()).await.0, 409);
     assert_eq!(key.send("PUT users/ann", json!({ "password": "secret" })).await.0, 409);
     acme.expect("POST users", user()).await;
-    assert_eq!(key.send("DELETE users/ann", Value::Null).await.0, 409);
+    // The cluster remembers that it had users, so this changes nothing for others.
+    key.expect("DELETE users/ann", Value::Null).await;
 
     let (allowed, stream) = (state::limits::STREAMS_MAX / 20, || json!({ "filters": ["t"] }));
     let requests: Vec<_> = (0..allowed + 5).map(|n| format!("PUT streams/s{n}")).collect();

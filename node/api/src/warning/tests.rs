@@ -51,10 +51,36 @@ async fn warning_headers_are_bounded() {
 async fn the_acl_has_warnings_for_as_long_as_they_apply() {
     let here = Here::serving().await;
     let count = |list: Value| list["warnings"].as_array().map_or(0, Vec::len);
-    let rules = json!({ "rules": ["deny user a,b any a", "deny tenant acme any a", "allow any #"] });
+    let rules = json!({ "rules": ["allow user a,b any a", "allow tenant acme any a", "deny any #"] });
     assert_eq!(count(call("PUT", "/api/v1/rules").json(&rules).send(&here).await.1), 2);
     warnings(&here, "POST", "tenants", &json!({ "name": "acme" })).await;
     assert_eq!(count(call("GET", "/api/v1/rules").send(&here).await.1), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_fails_open_is_refused_unless_it_is_stored_or_unchecked() {
+    let here = Here::serving().await;
+    let put = async |rules: &[&str]| {
+        let (status, answer) =
+            call("PUT", "/api/v1/rules").json(&json!({ "rules": rules })).send(&here).await;
+        (status == 200, answer.to_string())
+    };
+    // This rule becomes void when a tenant gets the user.
+    let stored = "deny user tim any a";
+    assert!(put(&[stored]).await.0);
+    warnings(&here, "POST", "tenants", &json!({ "name": "acme" })).await;
+    warnings(&here, "POST", "users?tenant=acme", &json!({ "users": [{ "name": "tim" }] })).await;
+    for (rule, fix) in [
+        ("deny any b/secret", "--at 2"),
+        ("deny any c/*", "wildcards are"),
+        ("deny user tim any c", "tenant acme"),
+        ("deny tenant acne any c", "add the tenant"),
+        ("allow any c/%c", "auth.client_ids"),
+    ] {
+        let (is_stored, answer) = put(&[stored, "allow any b/#", rule]).await;
+        assert!(!is_stored && answer.contains("rule 3: ") && answer.contains(fix), "{rule}: {answer}");
+        assert!(put(&[stored, "allow any b/#", &rule.replacen(' ', " unchecked ", 1)]).await.0, "{rule}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -191,7 +191,7 @@ fn cache_context(config: &DatabaseConfig, context: &CacheContext) -> CacheContex
         texts.into_iter().map(Option::as_deref).chain([config.url.as_ref().map(DatabaseUrl::as_str)]);
     let column = tenant_column(config);
     let tenants = column.iter().flat_map(TenantField::settings);
-    context.derive("database 1", settings.map(|text| text.map(str::as_bytes)).chain(tenants))
+    context.derive("database 2", settings.map(|text| text.map(str::as_bytes)).chain(tenants))
 }
 
 fn tenant_column(config: &DatabaseConfig) -> Option<TenantField> {

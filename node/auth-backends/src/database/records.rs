@@ -124,6 +124,7 @@ fn acl_entry(record: &Record) -> Result<Option<Value>, BadRecord> {
             ("action" | "access" | "rw", "subscribe" | "1") | ("rw", "5") => ("action", json!("subscribe")),
             ("action" | "access" | "rw", "publish" | "2") | ("rw", "6") => ("action", json!("publish")),
             ("action" | "access" | "rw", "all" | "3") | ("rw", "7") => ("action", json!("all")),
+            ("action" | "access" | "rw", "consume") => ("action", json!("consume")),
             ("rw", "0" | "4") => ("action", Value::Null),
             ("permission" | "allow" | "action" | "access" | "rw", _) => return Err(unknown()),
             _ => return Err(BadRecord::UnknownColumn(column.clone())),

@@ -237,7 +237,7 @@ impl Service {
         let node = (!share_cache).then_some(self.node.as_bytes());
         let tenants = self.tenant_field.iter().flat_map(TenantField::settings);
         let settings = [Some(url.as_bytes()), name, value, node].into_iter().chain(tenants);
-        let mut context = context.derive("http 1", settings);
+        let mut context = context.derive("http 2", settings);
         context.is_shared &= share_cache;
         context
     }

@@ -7,8 +7,8 @@ use util::settings::Unexpected;
 use super::pattern::{GROUP, known_placeholders};
 use crate::RULES_MAX;
 
-const FORM: &str = "allow|deny [tenant NAME] [user NAME] [client ID] [address NETWORK] [anonymous] \
-                    [share GROUP] [exact] publish|subscribe|retain|any[,…] [qos=0,1,2] TOPIC…, or ends with connect";
+const FORM: &str = "allow|deny [unchecked] [tenant NAME] [user NAME] [client ID] [address NETWORK] [anonymous] \
+                    [share GROUP] [exact] publish|subscribe|retain|consume|any[,…] [qos=0,1,2] TOPIC…, or ends with connect";
 
 /// What is wrong with a rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

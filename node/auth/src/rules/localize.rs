@@ -27,7 +27,8 @@ impl Subject<'_> {
         let (Ask::Publish { topic: global, .. }
         | Ask::Delay { topic: global, .. }
         | Ask::Subscribe { filter: global, .. }
-        | Ask::SubscribePart { filter: global, .. }) = ask;
+        | Ask::SubscribePart { filter: global, .. }
+        | Ask::Consume { filter: global, .. }) = ask;
         let local = tenant.unmount(global);
         let local = local.as_deref().unwrap_or(global);
         let ask = match ask {
@@ -35,6 +36,9 @@ impl Subject<'_> {
             Ask::Delay { qos, retain, .. } => Ask::Delay { topic: local, qos, retain },
             Ask::Subscribe { qos, .. } => Ask::Subscribe { filter: local, qos },
             Ask::SubscribePart { qos, .. } => Ask::SubscribePart { filter: local, qos },
+            Ask::Consume { queue, qos, .. } => {
+                Ask::Consume { queue: tenant.local_name(queue).unwrap_or(queue), filter: local, qos }
+            }
         };
         self.localized(|subject| judge(subject, ask))
     }

@@ -8,29 +8,34 @@
 //! ```
 
 mod error;
+mod index;
 mod lint;
 mod localize;
 mod name;
 mod packed;
 mod pattern;
+mod query;
 mod restriction;
 mod rule;
+mod shadowing;
 mod text;
+mod upgrade;
 
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 pub use error::{RuleError, RuleSyntaxError};
-pub use lint::KnownNames;
+pub use index::RuleIndex;
+pub use lint::{KnownNames, Refusal};
 pub(crate) use packed::PackedRule;
 pub use pattern::TopicPattern;
 pub use restriction::TENANT_RULES_MAX;
 pub use rule::{Actions, Effect, Rule};
 use serde::{Deserialize, Serialize};
 pub(crate) use text::{value, words};
+pub use upgrade::InheritedQueue;
 
-use mqtt::topic::parse_share;
 use mqtt::{QoS, Tenant};
 
 use name::Names;
@@ -73,9 +78,12 @@ pub enum Ask<'a> {
     Subscribe { filter: &'a str, qos: QoS },
     /// Whether any topic of the filter may be subscribed to. For a reader whose messages are then checked one by one.
     SubscribePart { filter: &'a str, qos: QoS },
+    /// Whether jobs on the topics of `filter` may be taken from `queue`. That takes `consume`, or `subscribe` in a list
+    /// that also allows the queue by name. Denying `subscribe` denies it too, because a worker reads its jobs.
+    Consume { queue: &'a str, filter: &'a str, qos: QoS },
 }
 
-/// Rules in their order.
+/// Rules in their order. Decisions scan them, which suits the short lists of clients and tenants; see [`RuleIndex`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules(pub Arc<[Rule]>);
 
@@ -89,11 +97,16 @@ impl Rules {
     pub fn admits(&self, subject: &Subject<'_>) -> bool {
         subject.localized(|subject| {
             let names = Names::of(subject);
-            let mut rules = self.0.iter().filter(|rule| rule.is_connect());
-            rules
-                .find(|rule| rule.who.matches(&names, rule.effect))
+            self.0
+                .iter()
+                .find(|rule| rule.matches_connect(&names))
                 .is_none_or(|rule| rule.effect == Effect::Allow)
         })
+    }
+
+    /// Whether any of them allows something on a topic.
+    pub fn grants_topics(&self) -> bool {
+        self.0.iter().any(Rule::grants_topics)
     }
 
     /// Whether any of them depends on the groups of the user.
@@ -110,48 +123,7 @@ impl Rules {
     ///
     /// A message with RETAIN must be allowed as `publish` and as `retain`.
     pub fn deciding(&self, subject: &Subject<'_>, ask: Ask<'_>) -> Option<&Rule> {
-        subject.localized_with(ask, |subject, ask| self.deciding_locally(subject, ask))
-    }
-
-    fn deciding_locally(&self, subject: &Subject<'_>, ask: Ask<'_>) -> Option<&Rule> {
-        let subject = &Names::of(subject);
-        match ask {
-            Ask::Subscribe { filter, qos } => {
-                let (group, filter) =
-                    parse_share(filter).map_or((None, filter), |(g, inner)| (Some(g), inner));
-                let mut rules = self.0.iter().filter(|rule| rule.matches_share(group));
-                rules.find(|rule| rule.matches(subject, Actions::SUBSCRIBE, qos, None, filter))
-            }
-            Ask::SubscribePart { filter, qos } => {
-                self.0.iter().find(|rule| rule.matches_part(subject, qos, filter))
-            }
-            Ask::Delay { topic, qos, retain } => {
-                // Leading zeros must not get around a rule for one delay.
-                let canonical = mqtt::topic::delayed(topic).and_then(Result::ok);
-                let canonical = canonical.map(|delay| format!("$delayed/{}/{}", delay.seconds, delay.topic));
-                let topic = canonical.as_deref().unwrap_or(topic);
-                let mut rules = self.0.iter().filter(|rule| rule.names_delayed());
-                rules.find(|rule| rule.matches(subject, Actions::PUBLISH, qos, Some(retain), topic))
-            }
-            Ask::Publish { topic, qos, retain } => {
-                let publish = self.first(subject, Actions::PUBLISH, qos, Some(retain), topic)?;
-                if !retain || publish.effect == Effect::Deny {
-                    return Some(publish);
-                }
-                self.first(subject, Actions::RETAIN, qos, Some(retain), topic)
-            }
-        }
-    }
-
-    fn first(
-        &self,
-        subject: &Names<'_>,
-        action: Actions,
-        qos: QoS,
-        retain: Option<bool>,
-        topic: &str,
-    ) -> Option<&Rule> {
-        self.0.iter().find(|rule| rule.matches(subject, action, qos, retain, topic))
+        query::deciding(subject, ask, |query| self.0.iter().find(|rule| rule.matches(query, &rule.topics)))
     }
 }
 
@@ -285,6 +257,28 @@ mod tests {
         assert_eq!(retained(&["allow publish,retain a"]), Some(Effect::Allow));
         assert_eq!(retained(&["deny publish a", "allow any a"]), Some(Effect::Deny));
         assert_eq!(retained(&["deny retain a", "allow any a"]), Some(Effect::Deny));
+    }
+
+    #[test]
+    fn reading_a_topic_is_not_consuming_its_jobs() {
+        let consume = Ask::Consume { queue: "q", filter: "jobs/#", qos: QoS::AtLeastOnce };
+        for (lines, is_allowed) in [
+            (&["allow subscribe # $#"][..], false),
+            (&["allow publish,subscribe,retain jobs/#"], false),
+            (&["allow subscribe jobs/# $queue/other"], false),
+            (&["allow consume $queue/q"], false),
+            (&["allow consume jobs/#"], true),
+            (&["allow any #"], true),
+            (&["allow subscribe #", "allow consume jobs/#"], true),
+            (&["allow subscribe jobs/# $queue/q"], true),
+            (&["allow subscribe $worker/q/#", "allow subscribe #"], true),
+            (&["deny subscribe jobs/secret", "allow any #"], false),
+            (&["deny consume jobs/secret", "allow subscribe jobs/# $queue/q"], false),
+        ] {
+            assert_eq!(rules(lines).decide(&ALICE, consume) == Some(Effect::Allow), is_allowed, "{lines:?}");
+        }
+        assert_eq!(rules(&["allow consume #"]).decide(&ALICE, subscribe("jobs/#")), None);
+        assert_eq!(rules(&["deny consume #"]).decide(&ALICE, subscribe("jobs/#")), None);
     }
 
     #[test]

@@ -39,6 +39,16 @@ impl<'a> Names<'a> {
         Self { subject, user: OnceCell::new(), client: OnceCell::new() }
     }
 
+    /// Every form of the username that a rule may compare.
+    pub fn user_forms(&self) -> [Option<&str>; 2] {
+        self.subject.user.map_or([None; 2], |user| forms(user, &self.user))
+    }
+
+    /// Every form of the client ID that a rule may compare.
+    pub fn client_forms(&self) -> [Option<&str>; 2] {
+        forms(self.subject.client_id, &self.client)
+    }
+
     pub fn is_user(&self, pattern: &NamePattern, effect: Effect) -> bool {
         self.subject.user.is_some_and(|user| pattern.matches(user, &self.user, effect))
     }
@@ -48,7 +58,21 @@ impl<'a> Names<'a> {
     }
 }
 
+fn forms<'a>(name: &'a str, form: &'a OnceCell<String>) -> [Option<&'a str>; 2] {
+    [Some(name), (!name.is_ascii()).then(|| form.get_or_init(|| canonical(name).into_owned()).as_str())]
+}
+
 impl NamePattern {
+    /// The pattern as written, and normalized if that differs.
+    pub fn forms(&self) -> [Option<&str>; 2] {
+        [Some(&*self.text), self.form.as_deref()]
+    }
+
+    /// The normalized name, if the pattern has no wildcard.
+    pub fn literal(&self) -> Option<&str> {
+        Some(self.form.as_deref().unwrap_or(&self.text)).filter(|name| !name.contains('*'))
+    }
+
     /// A name from a log-in by password is prepared already. Other authenticators may tell names apart that
     /// have the same canonical form, so only deny rules compare that form.
     fn matches(&self, name: &str, form: &OnceCell<String>, effect: Effect) -> bool {

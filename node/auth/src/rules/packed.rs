@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::rule::Who;
 use super::{Actions, Effect, Rule, TopicPattern};
 
 /// A [`Rule`] without conditions on the client.
@@ -25,7 +24,7 @@ enum PackedTopic {
 
 impl PackedRule {
     pub fn new(rule: &Rule) -> Self {
-        let Rule { effect, who: _, actions, qos, retained, share, topics } = rule;
+        let Rule { effect, who: _, actions, qos, retained, share, topics, is_unchecked: _ } = rule;
         let everything = TopicPattern::everything();
         let pack = |topic: &TopicPattern| match topic.as_str().to_owned() {
             _ if *topic == everything => PackedTopic::Everything,
@@ -51,6 +50,6 @@ impl PackedRule {
         };
         let topics = topics.into_iter().map(unpack).collect::<Option<_>>()?;
         let effect = if allows { Effect::Allow } else { Effect::Deny };
-        Some(Rule { effect, who: Who::default(), actions: Actions(actions), qos, retained, share, topics })
+        Some(Rule { qos, retained, share, ..Rule::new(effect, Actions(actions), topics) })
     }
 }

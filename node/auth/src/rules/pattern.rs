@@ -58,6 +58,15 @@ enum Level {
     Parts(Box<[Part]>),
 }
 
+/// A level as the index sees it.
+#[derive(Clone, Copy)]
+pub(super) enum Step<'a> {
+    Literal(&'a str),
+    /// `+`, or a level that depends on the client.
+    Variable,
+    Rest,
+}
+
 /// How a level compares with a level of a topic filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Compared {
@@ -153,6 +162,31 @@ impl TopicPattern {
 
     pub(super) fn is_exact(&self) -> bool {
         self.levels.is_empty()
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = Step<'_>> {
+        self.text.split('/').enumerate().map(|(index, word)| match self.levels.get(index) {
+            None | Some(Level::Text(_)) => Step::Literal(word),
+            Some(Level::One | Level::Group | Level::Parts(_)) => Step::Variable,
+            Some(Level::Rest | Level::Everything) => Step::Rest,
+        })
+    }
+
+    /// Whether it has no placeholder, and is not exact.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.is_exact() && !self.levels.iter().any(|level| matches!(level, Level::Group | Level::Parts(_)))
+    }
+
+    /// Whether it depends on the client ID, and on nothing that the client had to prove.
+    pub(super) fn trusts_client_id(&self) -> bool {
+        let has = |placeholder| {
+            let part = Part::Placeholder(placeholder);
+            self.levels.iter().any(|level| matches!(level, Level::Parts(parts) if parts.contains(&part)))
+        };
+        has(Placeholder::Client)
+            && !has(Placeholder::User)
+            && !has(Placeholder::CommonName)
+            && !self.names_groups()
     }
 
     /// Whether it depends on the groups of the user.

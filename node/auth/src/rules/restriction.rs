@@ -48,19 +48,29 @@ impl Rule {
 }
 
 impl Rules {
+    /// A former allowlist as a list that denies what it does not match even in a tenant without that history.
+    #[must_use]
+    pub fn closed_for(self, tenant: &Tenant) -> Self {
+        if self.grants_topics() {
+            return self;
+        }
+        let last = Rule { effect: Effect::Deny, ..Rule::allow_everything() }.for_tenant(tenant.name());
+        Self(self.0.iter().cloned().chain([last]).collect())
+    }
+
     /// Narrows the operator's decision, which is whether `ask` is allowed and by which rule. The first matching rule
-    /// decides. Without a match, `ask` is denied if there is any rule that allows topics.
+    /// decides. Without a match, `ask` is denied if any rule allows topics, or if one did: `was_allowlist`.
     pub fn restrict<'a>(
         &'a self,
         subject: &Subject<'_>,
         ask: Ask<'_>,
         decision: (bool, Option<&'a Rule>),
+        was_allowlist: bool,
     ) -> (bool, Option<&'a Rule>) {
-        let is_allowlist = || self.0.iter().any(|rule| rule.effect == Effect::Allow && !rule.is_connect());
         match (decision, self.deciding(subject, ask)) {
             ((false, Some(rule)), _) if rule.is_specific() => decision,
             (_, Some(own)) if own.effect == Effect::Deny => (false, Some(own)),
-            ((true, _), None) if is_allowlist() => (false, None),
+            ((true, _), None) if was_allowlist || self.grants_topics() => (false, None),
             _ => decision,
         }
     }
@@ -87,9 +97,10 @@ mod tests {
             let rules = Rules(
                 lines.iter().map(|line| Rule::read(line).unwrap().owned_by(&tenant).unwrap()).collect(),
             );
-            assert_eq!(rules.restrict(&subject, ask, (true, None)).0, allows, "{lines:?}");
-            assert!(!rules.restrict(&subject, ask, (false, None)).0, "{lines:?}");
+            assert_eq!(rules.restrict(&subject, ask, (true, None), false).0, allows, "{lines:?}");
+            assert!(!rules.restrict(&subject, ask, (false, None), false).0, "{lines:?}");
         }
+        assert!(!Rules::default().restrict(&subject, ask, (true, None), true).0, "an emptied allowlist");
         for refused in
             ["deny tenant other any #", "deny client *a any #", &format!("deny any {}", "x".repeat(300))]
         {

@@ -1,10 +1,13 @@
 //! One rule.
 
+use std::sync::Arc;
+
 use mqtt::QoS;
 use util::text::glob;
 
 use super::TopicPattern;
 use super::name::{NamePattern, Names};
+use super::query::Query;
 use crate::Network;
 
 /// Whether a rule allows or denies what it matches.
@@ -23,13 +26,19 @@ impl Actions {
     pub const SUBSCRIBE: Self = Self(2);
     /// Publish with RETAIN, which needs `PUBLISH` too.
     pub const RETAIN: Self = Self(4);
-    pub const ANY: Self = Self(7);
+    /// Take the jobs on a topic from a work queue.
+    pub const CONSUME: Self = Self(16);
+    pub const ANY: Self = Self::PUBLISH.and(Self::SUBSCRIBE).and(Self::RETAIN).and(Self::CONSUME);
     /// Not part of `ANY`. A rule for it has no other action and no topics.
     pub const CONNECT: Self = Self(8);
     pub(super) const NONE: Self = Self(0);
 
-    pub(super) const NAMED: [(&'static str, Self); 3] =
-        [("publish", Self::PUBLISH), ("subscribe", Self::SUBSCRIBE), ("retain", Self::RETAIN)];
+    pub(super) const NAMED: [(&'static str, Self); 4] = [
+        ("publish", Self::PUBLISH),
+        ("subscribe", Self::SUBSCRIBE),
+        ("retain", Self::RETAIN),
+        ("consume", Self::CONSUME),
+    ];
 
     #[must_use]
     pub const fn and(self, more: Self) -> Self {
@@ -96,7 +105,9 @@ pub struct Rule {
     /// Matches only shared subscriptions whose group matches this glob.
     pub(super) share: Option<Box<str>>,
     /// At least one, except in a rule for `connect`.
-    pub(super) topics: Box<[TopicPattern]>,
+    pub(super) topics: Arc<[TopicPattern]>,
+    /// Its author has declared that what looks like a mistake is intended. Does not affect matching.
+    pub(super) is_unchecked: bool,
 }
 
 impl Rule {
@@ -110,6 +121,7 @@ impl Rule {
             retained: None,
             share: None,
             topics: topics.into(),
+            is_unchecked: false,
         }
     }
 
@@ -179,6 +191,17 @@ impl Rule {
         self
     }
 
+    /// The same rule, exempt from [`Rules::refusals`](super::Rules::refusals).
+    #[must_use]
+    pub fn unchecked(self) -> Self {
+        Self { is_unchecked: true, ..self }
+    }
+
+    /// Whether it allows something on a topic.
+    pub(super) fn grants_topics(&self) -> bool {
+        self.effect == Effect::Allow && !self.is_connect()
+    }
+
     /// Whether it depends on the client's address.
     pub fn looks_at_address(&self) -> bool {
         self.who.network.is_some()
@@ -200,7 +223,7 @@ impl Rule {
     }
 
     /// Whether its `share` condition holds. `group`: that of a shared subscription.
-    pub(super) fn matches_share(&self, group: Option<&str>) -> bool {
+    fn matches_share(&self, group: Option<&str>) -> bool {
         self.share.as_deref().is_none_or(|pattern| group.is_some_and(|group| glob(pattern, group)))
     }
 
@@ -214,45 +237,24 @@ impl Rule {
         self.topics.iter().any(|pattern| pattern.as_str().starts_with(prefix))
     }
 
-    fn applies_to(&self, action: Actions, qos: QoS) -> bool {
-        self.actions.has(action) && (self.qos == 0 || self.qos & (1 << qos as u8) != 0)
-    }
-
-    /// The converse of [`Self::matches`]: whether it allows a part of the filter, or denies all of it.
-    pub(super) fn matches_part(&self, names: &Names<'_>, qos: QoS, filter: &str) -> bool {
-        let matches = |pattern: &TopicPattern| match self.effect {
-            Effect::Allow => pattern.overlaps(filter, names.subject),
-            Effect::Deny => pattern.covers(filter, names.subject),
+    /// Whether it matches by one of `topics`, which are some or all of its own.
+    pub(super) fn matches(&self, query: &Query<'_>, topics: &[TopicPattern]) -> bool {
+        let &Query { names, topic, qos, retain, share, is_delay, .. } = query;
+        let matches = |pattern: &TopicPattern| match query.accepts_overlap(self.effect) {
+            true => pattern.overlaps(topic, names.subject),
+            false => pattern.covers(topic, names.subject),
         };
-        self.applies_to(Actions::SUBSCRIBE, qos)
-            && self.matches_share(None)
-            && self.topics.iter().any(matches)
+        self.actions.has(query.actions(self.effect))
+            && (self.qos == 0 || self.qos & (1 << qos as u8) != 0)
+            && retain.zip(self.retained).is_none_or(|(retain, wanted)| retain == wanted)
+            && self.matches_share(share)
+            && (!is_delay || self.names_delayed())
+            && topics.iter().any(matches)
             && self.who.matches(names, self.effect)
     }
 
-    /// `topic`: the topic name of a message, or the filter of a subscription. `retain`: whether the message
-    /// has RETAIN; `None` for a subscription.
-    pub(super) fn matches(
-        &self,
-        names: &Names<'_>,
-        action: Actions,
-        qos: QoS,
-        retain: Option<bool>,
-        topic: &str,
-    ) -> bool {
-        if !self.applies_to(action, qos) {
-            return false;
-        }
-        if retain.zip(self.retained).is_some_and(|(retain, wanted)| retain != wanted) {
-            return false;
-        }
-        // An allow rule must cover the whole filter; a deny rule matches any overlap. A topic name is a
-        // filter that matches only itself.
-        let (mut topics, subject) = (self.topics.iter(), names.subject);
-        let matches = match self.effect {
-            Effect::Allow => topics.any(|pattern| pattern.covers(topic, subject)),
-            Effect::Deny => topics.any(|pattern| pattern.overlaps(topic, subject)),
-        };
-        matches && self.who.matches(names, self.effect)
+    /// Whether it is a `connect` rule for this client.
+    pub(super) fn matches_connect(&self, names: &Names<'_>) -> bool {
+        self.is_connect() && self.who.matches(names, self.effect)
     }
 }

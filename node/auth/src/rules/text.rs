@@ -174,6 +174,7 @@ impl Rule {
             other => return Err(wrong(Syntax::Effect(other.unwrap_or_default().into()))),
         };
         let (mut who, mut share, mut exact) = (Who::default(), None::<Box<str>>, false);
+        let mut is_unchecked = false;
         let actions = loop {
             let Some(word) = words.next() else { return Err(wrong(Syntax::NoAction)) };
             if let Some(actions) = actions(word) {
@@ -184,6 +185,10 @@ impl Rule {
             }
             if word == "anonymous" {
                 who.anonymous = true;
+                continue;
+            }
+            if word == "unchecked" {
+                is_unchecked = true;
                 continue;
             }
             if word == "exact" {
@@ -217,7 +222,7 @@ impl Rule {
             if has_topics || exact || share.is_some() {
                 return Err(wrong(Syntax::ConnectWithTopics));
             }
-            return Ok(Self { who, ..Self::new(effect, actions, Vec::new()) });
+            return Ok(Self { who, is_unchecked, ..Self::new(effect, actions, Vec::new()) });
         }
         if share.is_some() && actions != Actions::SUBSCRIBE {
             return Err(wrong(Syntax::ShareWithoutSubscribe));
@@ -251,11 +256,11 @@ impl Rule {
             }
         }
         let pattern = |text: &&str| if exact { TopicPattern::exactly(text) } else { text.parse() };
-        let topics: Box<[TopicPattern]> = topics[..count].iter().map(pattern).collect::<Result<_, _>>()?;
+        let topics: Vec<TopicPattern> = topics[..count].iter().map(pattern).collect::<Result<_, _>>()?;
         if topics.is_empty() {
             return Err(wrong(Syntax::NoTopic));
         }
-        Ok(Self { effect, who, actions, qos: levels, retained: None, share, topics })
+        Ok(Self { who, qos: levels, share, is_unchecked, ..Self::new(effect, actions, topics) })
     }
 }
 
@@ -265,6 +270,9 @@ impl fmt::Display for Rule {
             Effect::Allow => "allow",
             Effect::Deny => "deny",
         })?;
+        if self.is_unchecked {
+            f.write_str(" unchecked")?;
+        }
         if let Some(tenant) = &self.who.tenant {
             write!(f, " tenant {tenant}")?;
         }
@@ -346,6 +354,9 @@ mod tests {
             "allow user u client c connect",
             "allow tenant acme user u any tenant",
             "deny tenant acme connect",
+            "deny unchecked user a,b connect",
+            "allow unchecked user unchecked subscribe,consume unchecked",
+            "allow publish,subscribe,retain a",
             "allow publish connect exact share",
         ] {
             let rule: Rule = line.parse().expect("a rule");
@@ -412,7 +423,8 @@ mod tests {
 
     #[test]
     fn order_and_blanks_do_not_matter() {
-        let rule: Rule = "  allow  client c user u\tretain,publish,subscribe  qos=2,0  a ".parse().unwrap();
+        let rule: Rule =
+            "  allow  client c user u\tretain,consume,publish,subscribe  qos=2,0  a ".parse().unwrap();
         assert_eq!(rule.to_string(), "allow user u client c any qos=0,2 a");
     }
 

@@ -3,6 +3,7 @@
 
 pub mod authenticate;
 mod clearance;
+pub(crate) mod default_policy;
 pub mod delivery;
 pub mod log_in;
 pub mod policy;
@@ -18,6 +19,7 @@ use session::{Conn, Event, Metric};
 use state::State;
 
 use self::clearance::Generation;
+use self::default_policy::SeenWorkers;
 use self::policy::{Permissions, Policy};
 use crate::events::EventKind;
 use crate::node::LocalNode;
@@ -31,6 +33,7 @@ pub struct Acl {
     /// Read with every publish, without a lock.
     policy: ArcSwap<Policy>,
     generation: Generation,
+    seen_workers: SeenWorkers,
 }
 
 impl Acl {
@@ -43,7 +46,8 @@ impl Acl {
             node: node.clone(),
             observers: observers.clone(),
             generation: Generation::default(),
-            policy: ArcSwap::from_pointee(Policy { permissions, ..Policy::default() }),
+            policy: ArcSwap::from_pointee(Policy::new(permissions)),
+            seen_workers: SeenWorkers::default(),
         })
     }
 
@@ -54,24 +58,27 @@ impl Acl {
 
     /// Replaces what this node's configuration says about permissions.
     pub fn set_permissions(&self, permissions: Permissions) {
-        self.policy.rcu(|now| Policy { permissions, ..Policy::clone(now) });
+        self.policy.rcu(|now| now.with_permissions(permissions));
         self.start_generation();
         self.node.notify_changed();
     }
 
     /// Takes over the rules and users of `state`. `apply` calls it under the state's lock.
     pub(crate) fn follow(&self, state: &State) {
-        self.policy.rcu(|now| Policy::new(state, now.permissions));
+        self.policy.rcu(|now| now.following(state));
         self.start_generation();
     }
 
     /// As [`Self::follow`], after a change of the settings. Most leave the policy as it is, and must not copy the rules.
     pub(crate) fn follow_change(&self, state: &State) {
-        let (policy, settings) = (self.policy(), state.settings());
-        if policy.rules_revision != settings.rules().1
-            || !Arc::ptr_eq(&policy.tenant_rules, settings.tenant_rules())
-            || policy.has_users != (settings.user_count() > 0)
-        {
+        if !self.policy().is_current(state) {
+            self.follow(state);
+        }
+    }
+
+    /// As [`Self::follow`], after any command: raising the feature level is no change of the settings.
+    pub(crate) fn follow_level(&self, state: &State) {
+        if self.policy().is_inherited != state.cluster().has_inherited_acl() {
             self.follow(state);
         }
     }
@@ -96,7 +103,7 @@ impl Acl {
             tenant: conn.tenant(),
             ..Subject::default()
         };
-        policy.rules.admits(&subject) && policy.rules_of(conn.tenant()).is_none_or(|own| own.admits(&subject))
+        policy.admits(&subject)
     }
 
     /// What the rules deny of a publish on this topic: its delay, or the topic on which it will be published.
@@ -184,9 +191,9 @@ impl Acl {
             Ask::Publish { topic, .. } | Ask::Delay { topic, .. } => {
                 ("publish", topic, Metric::PublishDenied)
             }
-            Ask::Subscribe { filter, .. } | Ask::SubscribePart { filter, .. } => {
-                ("subscribe", filter, Metric::SubscribeDenied)
-            }
+            Ask::Subscribe { filter, .. }
+            | Ask::SubscribePart { filter, .. }
+            | Ask::Consume { filter, .. } => ("subscribe", filter, Metric::SubscribeDenied),
         };
         conn.context().counters.increment(metric);
         let rejection = session::Rejection {
@@ -203,7 +210,9 @@ impl Acl {
 pub(crate) fn trace_event<'a>(ask: Ask<'a>, allowed: bool, rule: Option<&Rule>) -> Event<'a> {
     let (topic, qos) = match ask {
         Ask::Publish { topic, qos, .. } | Ask::Delay { topic, qos, .. } => (topic, qos),
-        Ask::Subscribe { filter, qos } | Ask::SubscribePart { filter, qos } => (filter, qos),
+        Ask::Subscribe { filter, qos }
+        | Ask::SubscribePart { filter, qos }
+        | Ask::Consume { filter, qos, .. } => (filter, qos),
     };
     let why = match (rule, allowed) {
         (Some(rule), _) => format!("by the rule {:?}", rule.to_string()),

@@ -1,11 +1,12 @@
 //! The rules in force on this node, and the users that the cluster stores.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use auth::scram::Shapes;
-use auth::{Ask, Directory, Effect, NoMatch, Rule, Rules, Subject, User};
+use auth::{Ask, Directory, Effect, Rule, RuleIndex, Rules, Subject, User};
 use mqtt::Tenant;
-use state::{Change, Command, State, TenantRules};
+use state::{Authentication, Change, Command, State, TenantRules};
 
 use super::Acl;
 use crate::log::Proposal;
@@ -13,19 +14,28 @@ use crate::log::Proposal;
 /// What a node's configuration says about permissions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permissions {
-    pub no_match: NoMatch,
-    /// Whether the configuration has a way to authenticate clients.
-    pub asks: bool,
+    pub authentication: Authentication,
+    /// Built-in users are not among the authenticators.
+    pub ignores_users: bool,
 }
 
 /// What decides what clients may do.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     pub rules: Rules,
+    index: Arc<RuleIndex>,
     pub rules_revision: u64,
     pub tenant_rules: Arc<TenantRules>,
     /// The cluster has users, so that clients can authenticate.
     pub has_users: bool,
+    /// See [`state::DefaultPolicy`].
+    pub has_had_users: bool,
+    is_closed: bool,
+    allowlists: Arc<BTreeSet<Arc<str>>>,
+    /// See [`state::Cluster::has_inherited_acl`].
+    pub(super) is_inherited: bool,
+    /// The rules alone close the topics.
+    is_allowlist: bool,
     pub looks_at_addresses: bool,
     /// Some rule depends on the groups of the user.
     pub names_groups: bool,
@@ -34,17 +44,52 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub(crate) fn new(state: &State, permissions: Permissions) -> Self {
-        let (rules, rules_revision) = state.settings().rules();
+    /// The policy of `state`, with this one's permissions.
+    pub(super) fn following(&self, state: &State) -> Self {
+        let settings = state.settings();
+        let ((rules, rules_revision), default) = (settings.rules(), settings.default_policy());
+        let is_indexed = Arc::ptr_eq(&rules.0, &self.rules.0);
+        let index = if is_indexed { self.index.clone() } else { Arc::new(RuleIndex::new(rules)) };
+        let is_inherited = state.cluster().has_inherited_acl();
         Self {
-            has_users: state.settings().user_count() > 0,
+            has_users: settings.user_count() > 0,
+            has_had_users: default.has_had_users,
+            is_closed: default.is_closed,
+            allowlists: default.allowlists.clone(),
+            is_inherited,
+            is_allowlist: if is_inherited { !index.is_denylist() } else { rules.grants_topics() },
             looks_at_addresses: rules.0.iter().any(Rule::looks_at_address),
             names_groups: rules.names_groups(),
             rules: rules.clone(),
-            tenant_rules: state.settings().tenant_rules().clone(),
+            index,
+            tenant_rules: settings.tenant_rules().clone(),
             rules_revision,
-            permissions,
+            permissions: self.permissions,
         }
+    }
+
+    /// The policy of an empty state.
+    pub(super) fn new(permissions: Permissions) -> Self {
+        Self { permissions, ..Self::default() }
+    }
+
+    pub(super) fn with_permissions(&self, permissions: Permissions) -> Self {
+        Self { permissions, ..self.clone() }
+    }
+
+    pub(super) fn is_current(&self, state: &State) -> bool {
+        let settings = state.settings();
+        self.rules_revision == settings.rules().1
+            && Arc::ptr_eq(&self.tenant_rules, settings.tenant_rules())
+            && self.has_users == (settings.user_count() > 0)
+            && self.is_closed == settings.default_policy().is_closed
+            && self.has_had_users == settings.default_policy().has_had_users
+            && self.is_inherited == state.cluster().has_inherited_acl()
+    }
+
+    /// Whether the `connect` rules accept the client.
+    pub(super) fn admits(&self, subject: &Subject<'_>) -> bool {
+        self.index.admits(subject) && self.rules_of(subject.tenant).is_none_or(|own| own.admits(subject))
     }
 
     /// A tenant's own rules.
@@ -66,24 +111,40 @@ impl Policy {
         ask: Ask<'_>,
         own: Option<&'a Rule>,
     ) -> (bool, Option<&'a Rule>) {
-        let rule = own.or_else(|| self.rules.deciding(subject, ask));
-        let decision =
-            (rule.map_or_else(|| self.permits_unmatched(), |rule| rule.effect == Effect::Allow), rule);
-        self.rules_of(subject.tenant).map_or(decision, |rules| rules.restrict(subject, ask, decision))
+        let rule = own.or_else(|| self.index.deciding(subject, ask));
+        let is_allowed = rule.map_or_else(|| self.permits_unmatched(), |rule| rule.effect == Effect::Allow);
+        self.restrict(subject, ask, (is_allowed, rule))
     }
 
-    /// Whether a client may do what no rule matches.
+    /// Narrows a decision by the list of the client's tenant.
+    #[inline]
+    pub(crate) fn restrict<'a>(
+        &'a self,
+        subject: &Subject<'_>,
+        ask: Ask<'_>,
+        decision: (bool, Option<&'a Rule>),
+    ) -> (bool, Option<&'a Rule>) {
+        let Some((tenant, rules)) = subject.tenant.zip(self.rules_of(subject.tenant)) else {
+            return decision;
+        };
+        rules.restrict(subject, ask, decision, self.allowlists.contains(tenant.name()))
+    }
+
+    /// Whether a client may do what no rule matches. Certificates count once the upgrade has written their rule.
     pub fn permits_unmatched(&self) -> bool {
-        match self.permissions.no_match {
-            NoMatch::Allow => true,
-            NoMatch::Deny => false,
-            NoMatch::Auto => !self.asks_clients(),
-        }
+        let authenticates = match self.permissions.authentication {
+            Authentication::None => false,
+            Authentication::Certificates => !self.is_inherited,
+            Authentication::Logins => true,
+        };
+        !(self.is_closed || self.has_users || self.is_allowlist || authenticates)
     }
 
-    /// Whether clients can authenticate: this node authenticates them, or the cluster has users.
-    pub(crate) fn asks_clients(&self) -> bool {
-        self.has_users || self.permissions.asks
+    /// Whether a username has to be proved. Removing the last user does not turn its clients into anonymous ones.
+    pub fn asks_clients(&self) -> bool {
+        self.has_users
+            || self.has_had_users && !self.permissions.ignores_users
+            || self.permissions.authentication == Authentication::Logins
     }
 }
 

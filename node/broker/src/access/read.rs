@@ -3,6 +3,7 @@
 //! A client may read a topic if it may subscribe to that topic, or to the whole filter that brings it. The second half
 //! matters for `exact` rules, which allow a filter but none of its topics. It does not override an `exact` rule that denies
 //! the topic. Streams and work queues are governed by the rules for their messages' topics, and can be denied by name.
+//! Taking jobs is more than reading them: see [`Ask::Consume`].
 //! `delivery.rs` applies the decision to single messages.
 
 use std::sync::Arc;
@@ -146,12 +147,17 @@ impl<C: AclClient> ReadAccess<'_, C> {
         let config = self.acl.node.state().work_queues().get(queue).map(|queue| queue.config.clone());
         let filters = config.as_ref().map_or(&[][..], |config| &config.filters);
         self.queue(queue, filters, qos).0
-            && self.permits_topic(topic, qos, || filters.iter().any(|own| matches(own, topic)))
+            && self
+                .permits_or(self.consume(queue, topic, qos), || filters.iter().any(|own| matches(own, topic)))
     }
 
     /// Whether the client may read `topic`. `allows_filter`: whether it may subscribe to a filter that brings the topic.
     pub fn permits_topic(&self, topic: &str, qos: QoS, allows_filter: impl FnOnce() -> bool) -> bool {
-        let ask = Ask::Subscribe { filter: topic, qos };
+        self.permits_or(Ask::Subscribe { filter: topic, qos }, allows_filter)
+    }
+
+    #[inline]
+    fn permits_or(&self, ask: Ask<'_>, allows_filter: impl FnOnce() -> bool) -> bool {
         let verdict = self.client.evaluate(self.acl, ask, |allowed, rule| {
             (allowed || rule.is_some_and(Rule::is_exact)).then_some(allowed)
         });
@@ -191,8 +197,8 @@ impl<C: AclClient> ReadAccess<'_, C> {
         match (queue, worker_queue(filter)) {
             (Some((name, config)), _) => self.queue(&name, &config.filters, worker_qos),
             (None, Some(name)) => {
-                let by_name = self.by_name(QUEUE_FORMS, name, worker_qos);
-                by_name.unwrap_or_else(|| self.undeclared(name, worker_qos, visibility))
+                let consume = |filter: &str| self.decide(self.consume(name, filter, worker_qos));
+                by_name(QUEUE_FORMS, name, consume).unwrap_or_else(|| undeclared(name, visibility, consume))
             }
             (None, None) if filter.starts_with(QUEUE_PREFIX) => {
                 self.decide(Ask::Subscribe { filter: &shared_form(filter), qos })
@@ -203,9 +209,10 @@ impl<C: AclClient> ReadAccess<'_, C> {
 
     /// A reader needs access to some of the topics that it asks for.
     fn stream(&self, name: &str, filter: Option<&str>, qos: QoS, visibility: Visibility) -> Decision {
-        let config = match (self.by_name(STREAM_FORMS, name, qos), self.stream_config(name)) {
+        let subscribe = |filter: &str| self.decide(Ask::Subscribe { filter, qos });
+        let config = match (by_name(STREAM_FORMS, name, subscribe), self.stream_config(name)) {
             (Some(decision @ (false, _)), _) | (Some(decision), None) => return decision,
-            (None, None) => return self.undeclared(name, qos, visibility),
+            (None, None) => return undeclared(name, visibility, subscribe),
             (_, Some(config)) => config,
         };
         let part = |filter: &str| self.decide(Ask::SubscribePart { filter, qos });
@@ -214,7 +221,7 @@ impl<C: AclClient> ReadAccess<'_, C> {
         match filter {
             Some(filter) if overlapping().next().is_none() => match visibility {
                 // The refusal names the stream's filter.
-                Visibility::Visible => self.all_of(&config.filters, qos),
+                Visibility::Visible => first_with(false, config.filters.iter().map(|own| subscribe(own))),
                 Visibility::Hidden => part(filter),
             },
             _ => {
@@ -230,35 +237,38 @@ impl<C: AclClient> ReadAccess<'_, C> {
 
     /// A worker needs access to all of the queue's filters, because any job may go to any worker.
     fn queue(&self, name: &str, filters: &[Box<str>], qos: QoS) -> Decision {
-        let denial = self.by_name(QUEUE_FORMS, name, qos).filter(|(allowed, _)| !allowed);
-        denial.unwrap_or_else(|| self.all_of(filters, qos))
+        let consume = |filter: &str| self.decide(self.consume(name, filter, qos));
+        let denial = by_name(QUEUE_FORMS, name, consume).filter(|(allowed, _)| !allowed);
+        denial.unwrap_or_else(|| first_with(false, filters.iter().map(|filter| consume(filter))))
     }
 
-    /// Only a client that could read the stream or work queue whatever its filters may learn that it does not exist.
-    fn undeclared(&self, name: &str, qos: QoS, visibility: Visibility) -> Decision {
-        if visibility == Visibility::Hidden {
-            return NOT_APPLICABLE;
+    /// Until the upgrade has written their rules, workers need only `subscribe`.
+    fn consume<'a>(&self, queue: &'a str, filter: &'a str, qos: QoS) -> Ask<'a> {
+        match self.acl.policy().is_inherited {
+            true => Ask::Subscribe { filter, qos },
+            false => Ask::Consume { queue, filter, qos },
         }
-        let local_bytes = tenant::split_name(name).map_or(name.len(), |(_, local)| local.len());
-        let namespace = &name[..name.len() - local_bytes];
-        self.decide(Ask::Subscribe { filter: &format!("{namespace}#"), qos })
     }
+}
 
-    /// The decision of a rule that names the stream or work queue; a catch-all is about ordinary topics. Denying one form
-    /// denies both, or the other would be a way around it.
-    fn by_name(&self, [plain, prefixed]: [&str; 2], name: &str, qos: QoS) -> Option<Decision> {
-        let decide = |prefix: &str, suffix: &str| {
-            let filter = &format!("{prefix}{name}{suffix}");
-            self.client.evaluate(self.acl, Ask::Subscribe { filter, qos }, |allowed, rule| {
-                rule.filter(|rule| rule.names_prefix(prefix)).map(|rule| (allowed, Some(rule.clone())))
-            })
-        };
-        [decide(plain, ""), decide(prefixed, "/#")].into_iter().flatten().min_by_key(|(allowed, _)| *allowed)
+/// Only a client that could use the stream or work queue whatever its filters may learn that it does not exist.
+fn undeclared(name: &str, visibility: Visibility, decide: impl Fn(&str) -> Decision) -> Decision {
+    if visibility == Visibility::Hidden {
+        return NOT_APPLICABLE;
     }
+    let local_bytes = tenant::split_name(name).map_or(name.len(), |(_, local)| local.len());
+    let namespace = &name[..name.len() - local_bytes];
+    decide(&format!("{namespace}#"))
+}
 
-    fn all_of(&self, filters: &[Box<str>], qos: QoS) -> Decision {
-        first_with(false, filters.iter().map(|filter| self.decide(Ask::Subscribe { filter, qos })))
-    }
+/// The decision of a rule that names the stream or work queue; a catch-all is about ordinary topics. Denying one form
+/// denies both, or the other would be a way around it.
+fn by_name([plain, prefixed]: [&str; 2], name: &str, decide: impl Fn(&str) -> Decision) -> Option<Decision> {
+    let of_form = |prefix: &str, suffix: &str| {
+        Some(decide(&format!("{prefix}{name}{suffix}")))
+            .filter(|(_, rule)| rule.as_ref().is_some_and(|rule| rule.names_prefix(prefix)))
+    };
+    [of_form(plain, ""), of_form(prefixed, "/#")].into_iter().flatten().min_by_key(|(allowed, _)| *allowed)
 }
 
 /// The first decision with this verdict, or else the last one.

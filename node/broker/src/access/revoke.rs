@@ -56,6 +56,7 @@ impl Acl {
             }
             Change::SetRules { .. }
             | Change::SetTenantRules { .. }
+            | Change::DefaultPolicy { .. }
             | Change::SetTenant { .. }
             | Change::SetUserQuotas { .. }
             | Change::ApplyLock { .. }

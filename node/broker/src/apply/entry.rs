@@ -127,6 +127,7 @@ impl Entry<'_> {
         if effects.iter().any(|effect| matches!(effect, Effect::Settings(_))) {
             acl.follow_change(state);
         }
+        acl.follow_level(state);
         if node.is_alive() {
             // Who gets a logged message is decided under the lock that sets its retained value: a
             // SUBSCRIBE sees the message either as a new or as a retained one.

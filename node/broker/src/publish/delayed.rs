@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use auth::{Ask, Effect, Membership, Subject};
+use auth::{Ask, Membership, Subject};
 use mqtt::topic::{self, Delay, DelayError};
 use mqtt::{Message, Publication, ReasonCode};
 use session::Conn;
@@ -213,16 +213,12 @@ impl DelayedMessages {
             groups: Membership(Some(&is_member)),
         };
         let ask = Ask::Publish { topic, qos, retain };
-        let is_allowed = match &sender.own_rule {
-            OwnRule::Allows => true,
-            OwnRule::AllowsMembers(groups) => groups.iter().all(|group| is_member(group)),
-            OwnRule::None => match policy.rules.decide(&subject, ask) {
-                Some(effect) => effect == Effect::Allow,
-                None => policy.permits_unmatched(),
-            },
+        let by_own_rule = |is_allowed| policy.restrict(&subject, ask, (is_allowed, None));
+        let (is_allowed, _) = match &sender.own_rule {
+            OwnRule::Allows => by_own_rule(true),
+            OwnRule::AllowsMembers(groups) => by_own_rule(groups.iter().all(|group| is_member(group))),
+            OwnRule::None => policy.decide(&subject, ask, None),
         };
-        let own = policy.rules_of(tenant.as_ref());
-        let is_allowed = own.map_or(is_allowed, |own| own.restrict(&subject, ask, (is_allowed, None)).0);
         (!is_allowed).then_some("the ACL no longer allows a delayed message")
     }
 

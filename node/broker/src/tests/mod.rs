@@ -11,6 +11,7 @@ mod consuming;
 mod credentials;
 mod cut_off;
 mod declared_down_but_alive;
+mod default_policy;
 mod delayed;
 mod drops;
 mod entrance;

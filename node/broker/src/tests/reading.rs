@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use auth::{
-    Access, Ask, Authenticator, Chain, Judge, Login, Membership, NoMatch, Principal, Rules, Subject, Verdict,
-};
+use auth::{Access, Ask, Authenticator, Chain, Judge, Login, Membership, Principal, Rules, Subject, Verdict};
 use mqtt::Tenant;
 use session::Metric;
 use state::{
@@ -15,7 +13,6 @@ use tokio::sync::watch;
 
 use self::Reads::{All, Nothing, OnlyOpen};
 use super::*;
-use crate::Permissions;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
@@ -181,9 +178,7 @@ impl Rig {
         bench.settle().await;
         bench.broker(A).spawn_tasks(|| None, &stopped);
         let publisher = bench.connected(A, &connect_as("publisher", 0)).await;
-        let rig = Self { bench, tenant, probes: Vec::new(), publisher, _stop: stop };
-        rig.set_default(NoMatch::Deny);
-        rig
+        Self { bench, tenant, probes: Vec::new(), publisher, _stop: stop }
     }
 
     /// A client for each way and each of `sessions`, not connected yet. A tenant changes only names, so the last kind of
@@ -259,11 +254,6 @@ impl Rig {
         self.bench.propose(A, Command::Settings(change));
     }
 
-    fn set_default(&self, no_match: NoMatch) {
-        let permissions = Permissions { no_match, ..Permissions::default() };
-        self.bench.broker(A).acl.set_permissions(permissions);
-    }
-
     fn set_membership(&self, is_member: bool) {
         for Probe { name, .. } in &self.probes {
             let (group, user) = (self.global(name), vec![self.global(name)]);
@@ -276,6 +266,9 @@ impl Rig {
         let tenant = self.tenant.as_ref().map_or_else(String::new, |tenant| format!("tenant {tenant} "));
         let mut rules = vec!["allow publish,retain #".to_owned()];
         for line in lines.iter().map(|line| line.replace("{tenant}", &tenant)) {
+            // Whoever may read is a worker too. `tests/default_policy.rs` tells the two apart.
+            let is_grant = line.starts_with("allow") && !line.contains("share");
+            let line = if is_grant { line.replace("subscribe", "subscribe,consume") } else { line };
             match line.contains("{c}") {
                 true => rules.extend(self.probes.iter().map(|probe| line.replace("{c}", &probe.name))),
                 false => rules.push(line),
@@ -449,17 +442,14 @@ async fn existing_subscriptions_follow_every_change_and_its_revert() {
         match change {
             AclChange::Rules(_) => rig.set_rules(ALLOW_ALL).await,
             AclChange::LeaveGroup => rig.set_rules(MEMBERS_ONLY).await,
-            AclChange::DenyByDefault => {
-                rig.set_default(NoMatch::Allow);
-                rig.set_rules(&[]).await;
-            }
+            AclChange::DenyByDefault => {}
         }
         rig.connect().await;
         rig.disconnect(Session::Offline);
         match change {
             AclChange::Rules(rules) => rig.set_rules(rules).await,
             AclChange::LeaveGroup => rig.set_membership(false),
-            AclChange::DenyByDefault => rig.set_default(NoMatch::Deny),
+            AclChange::DenyByDefault => rig.set_rules(&[]).await,
         }
         rig.quiesce().await;
         rig.publish(All.payloads()).await;

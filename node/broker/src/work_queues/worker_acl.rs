@@ -52,7 +52,9 @@ impl WorkerAcl {
     /// Tracks a subscription, and returns whether it may get jobs.
     pub(super) fn admit(&mut self, conn: &Arc<Conn>, filter: &str, subscription: WorkerSubscription) -> bool {
         let is_allowed = self.permits(conn, filter, subscription);
-        if !is_allowed {
+        if is_allowed {
+            self.acl.note_worker(conn, filter);
+        } else {
             self.acl.note_denied(conn, Ask::Subscribe { filter, qos: subscription.qos });
         }
         let decided = Decided { conn: conn.clone(), subscription, is_allowed };

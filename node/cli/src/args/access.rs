@@ -300,6 +300,7 @@ pub enum AclCommand {
 pub enum AclAction {
     Publish,
     Subscribe,
+    Consume,
 }
 
 impl AclAction {
@@ -307,6 +308,7 @@ impl AclAction {
         match self {
             Self::Publish => "publish",
             Self::Subscribe => "subscribe",
+            Self::Consume => "consume",
         }
     }
 }

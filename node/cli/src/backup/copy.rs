@@ -374,9 +374,10 @@ impl Copy {
         let rules = merged(&settings.rules().0.0, live, tenant);
         self.change([Change::SetRules { rules, expected: Some(revision) }]).await?;
         let own = settings.tenant_rules().get(tenant.name()).cloned();
+        let was_allowlist = settings.default_policy().allowlists.contains(tenant.name());
         self.change(own.map(|(rules, _)| Change::SetTenantRules {
             tenant: tenant.clone(),
-            rules,
+            rules: if was_allowlist { rules.closed_for(tenant) } else { rules },
             expected: None,
         }))
         .await

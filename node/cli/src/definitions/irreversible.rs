@@ -11,7 +11,7 @@ pub const PASSWORD_UPDATE: &str = "destroys its current password, unless that is
 pub const UNLOCK: &str = "the user can log in from now on; no file locks it again";
 pub const PROTECTED_USER: &str = "prune.keep_users protects it, so only `rookery users rm` removes it";
 pub const FIRST_USER: &str =
-    "the cluster's first user makes the ACL deny by default; only `rookery users rm` removes the last one";
+    "the cluster's first user makes the ACL deny by default, even after that user is removed";
 pub const TENANT_ENTRY: &str = "what belongs to a tenant is pruned only with --tenant";
 pub const TENANT_ACL: &str = "deleting the table does not remove these rules; `rules = []` does";
 pub const SCHEMA_UPDATE: &str = "waiting messages are decoded with the new schema too";
@@ -30,7 +30,8 @@ pub fn acl(old: &[String], new: &[String]) -> Vec<String> {
             Edit::Add(_, rule) => Some(rule).filter(|rule| rule.starts_with("deny")),
         })
         .collect();
-    let covers_reading = |rule: &&str| rule.split([' ', ',']).any(|word| matches!(word, "any" | "subscribe"));
+    let covers_reading =
+        |rule: &&str| rule.split([' ', ',']).any(|word| matches!(word, "any" | "subscribe" | "consume"));
     let mut effects = Vec::new();
     if !restrictions.is_empty() {
         effects.push("denied publishes are lost");

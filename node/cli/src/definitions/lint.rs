@@ -1,4 +1,4 @@
-//! The warnings that a node would give about a file's entries, so that a dry run shows them too.
+//! The warnings and refusals that a node would give for a file's entries, so that a dry run shows them too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,58 @@ use mqtt::tenant;
 
 use super::model::{AclSpec, Definitions, Section};
 use super::request::path;
+use super::source::Problems;
 use crate::client::Api;
 use crate::exit::Exit;
 
-/// Covers unchanged entries too: a rule that matches nobody stays a mistake after it was applied.
-pub(super) async fn warnings(api: &Api, wanted: &Definitions, current: &Definitions) -> Vec<String> {
-    let has_user =
-        |name: &str| [wanted, current].iter().flat_map(|all| &all.users).any(|all| all.contains_key(name));
+/// Adds the refused ACL rules to `problems`, and returns the warnings about the others.
+pub(super) async fn acls(
+    api: &Api,
+    wanted: &Definitions,
+    current: &Definitions,
+    problems: &mut Problems,
+) -> Vec<String> {
+    let users = || [wanted, current].into_iter().flat_map(|all| &all.users);
+    let tenants: BTreeMap<&str, &str> = users()
+        .flat_map(BTreeMap::keys)
+        .filter_map(|name| tenant::split_name(name))
+        .map(|(of, user)| (user, of))
+        .collect();
     let missing = missing_tenants(api, wanted).await;
-    let known = KnownNames { has_user: &has_user, has_tenant: &|name| !missing.contains(name) };
+    let of_tenants = wanted
+        .tenant_acls
+        .iter()
+        .map(|(name, acl)| (Section::TenantAcls, &**name, acl, current.tenant_acls.get(name)));
     let mut warnings = Vec::new();
-    for acl in wanted.acl.iter().chain(wanted.tenant_acls.values()) {
-        warnings.extend(rules(acl).lint(known, Rule::to_string));
+    for (section, name, new, old) in
+        wanted.acl.iter().map(|acl| (Section::Acl, "", acl, current.acl.as_ref())).chain(of_tenants)
+    {
+        let is_clusters = section == Section::Acl && wanted.tenant.is_none();
+        let known = KnownNames {
+            has_user: &|user| {
+                let global = format!("{}{name}/{user}", tenant::PREFIX);
+                users().any(|all| all.contains_key(user) || all.contains_key(&global))
+            },
+            has_tenant: &|name| !missing.contains(name),
+            tenant_of_user: &|user| tenants.get(user).filter(|_| is_clusters).map(|&of| of.to_owned()),
+            // Without a list to tell, the node decides.
+            binds_client_ids: old.or(current.acl.as_ref()).is_none_or(|acl| acl.binds_client_ids),
+        };
+        let new = rules(new);
+        for refusal in new.refusals(&old.map(rules).unwrap_or_default(), known, Rule::to_string) {
+            problems.add(section, name, refusal.message);
+        }
+        warnings.extend(new.lint(known, Rule::to_string));
     }
+    warnings
+}
+
+/// Adds to `warnings`. Covers unchanged entries too: a filter that matches nothing stays a mistake after it was applied.
+pub(super) fn warnings(
+    mut warnings: Vec<String>,
+    wanted: &Definitions,
+    current: &Definitions,
+) -> Vec<String> {
     let streams = wanted.streams.iter().flatten().flat_map(|(_, stream)| &stream.filters);
     let queues = wanted.queues.iter().flatten().flat_map(|(_, queue)| &queue.filters);
     warnings.extend(streams.chain(queues).filter_map(|filter| lint::filter(filter, Placeholders::Literal)));

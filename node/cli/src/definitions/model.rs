@@ -316,6 +316,9 @@ pub struct AclSpec {
     /// Set only in a snapshot.
     #[serde(skip)]
     pub revision: u64,
+    /// Set only in a snapshot.
+    #[serde(skip)]
+    pub binds_client_ids: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

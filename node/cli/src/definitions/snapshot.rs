@@ -96,8 +96,8 @@ async fn flows(api: &Api) -> Result<BTreeMap<String, flows::Definition>, Failure
 }
 
 async fn acl(api: &Api, path: &str) -> Result<AclSpec, Failure> {
-    let RuleList { revision, rules, .. } = api.get(path).await?;
-    Ok(AclSpec { rules, revision })
+    let RuleList { revision, rules, binds_client_ids, .. } = api.get(path).await?;
+    Ok(AclSpec { rules, revision, binds_client_ids })
 }
 
 async fn groups(api: &Api) -> Result<BTreeMap<String, GroupSpec>, Failure> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use auth::scram::{ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN};
-use auth::{CertificateName, CertificateTenant, ClientIds, Denied, LoginThrottle, NoMatch};
+use auth::{CertificateName, CertificateTenant, ClientIds, Denied, LoginThrottle};
 use util::settings::{range, section, zero_or};
 
 use crate::value::AuthMethod;
@@ -53,10 +53,6 @@ section! {
         /// all tenants.
         #[applies(NewConnections)]
         certificate_tenant_required: bool = true;
-        /// Default action when no ACL rule (`rookery rules`) matches a publish or subscription: allow or
-        /// deny. auto: deny if this node authenticates clients or the cluster has users, otherwise allow.
-        #[applies(Reload)]
-        no_match: NoMatch = NoMatch::Auto;
         /// How to handle a denied publish when the protocol cannot report it (QoS 0 or MQTT 3.x). ignore:
         /// drop it, but acknowledge QoS 1 and 2. disconnect: close the connection.
         #[applies(Reload)]

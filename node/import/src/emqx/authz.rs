@@ -78,6 +78,7 @@ impl Action {
             (self.publish && self.retain != Some(true), Actions::PUBLISH),
             (self.publish && self.retain != Some(false), Actions::RETAIN),
             (self.subscribe, Actions::SUBSCRIBE),
+            (self.subscribe && self.publish && self.retain.is_none(), Actions::CONSUME),
         ];
         actions.into_iter().filter(|(applies, _)| *applies).map(|(_, action)| action).reduce(Actions::and)
     }

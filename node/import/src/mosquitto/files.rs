@@ -1,12 +1,12 @@
 //! Converts mosquitto's password and ACL files to users and rules. Pure.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use auth::{Actions, BadHash, Effect, PasswordHash, Rule, RuleError};
+use auth::{Actions, BadHash, Effect, PasswordHash, Rule, RuleError, Rules};
 use util::text;
 
 use crate::NoteKind;
-use crate::acl::{Entry, PUBLISH, Who};
+use crate::acl::{Entry, PUBLISH, Who, acceptable};
 use crate::pattern::widen;
 
 /// A line's number, from 1, and why it is skipped or refused.
@@ -15,6 +15,8 @@ pub type Line = (usize, LineError);
 /// Why a line cannot be converted. Never contains a hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
+    #[error("{0}")]
+    Unchecked(String),
     #[error("skipped: expected NAME:HASH")]
     NoSeparator,
     #[error("skipped: the username is empty")]
@@ -58,6 +60,7 @@ impl LineError {
     /// How `rookery import` reports it. Text that is not understood stops the import.
     pub(super) fn kind(&self) -> NoteKind {
         match self {
+            Self::Unchecked(_) => NoteKind::Note,
             Self::WidenedDenial(..) => NoteKind::Stricter,
             Self::DuplicateUser(_) | Self::LiteralPlaceholder(_) => NoteKind::Skipped,
             _ => NoteKind::Error,
@@ -69,7 +72,7 @@ impl LineError {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Read<T> {
     pub found: Vec<T>,
-    /// Lines that are skipped, or carried over in a stricter form.
+    /// Lines that are skipped, or carried over with a caveat.
     pub skipped: Vec<Line>,
 }
 
@@ -125,9 +128,13 @@ pub(super) fn numbered_users(text: &str) -> Result<Read<(usize, String, Password
 /// # Errors
 /// All lines that are wrong or that no rule can express.
 pub fn rules(text: &str) -> Result<Read<Rule>, Vec<Line>> {
-    let AclFile { topics, patterns, skipped } = AclFile::parse(text)?;
-    let rules = topics.iter().chain(&patterns).map(|(_, entry)| entry.rule().expect("checked by parse"));
-    Ok(Read { found: rules.collect(), skipped })
+    let AclFile { mut topics, patterns, mut skipped } = AclFile::parse(text)?;
+    topics.extend(patterns);
+    let rules = Rules(topics.iter().map(|(_, entry)| entry.rule().expect("checked by parse")).collect());
+    let found = acceptable(&rules, &BTreeMap::new(), |at, what| {
+        skipped.push((topics[at].0, LineError::Unchecked(what)))
+    });
+    Ok(Read { found, skipped })
 }
 
 /// The entries of an ACL file with their line numbers, denials first.
@@ -282,9 +289,9 @@ mod tests {
         let Read { found, skipped } = rules(text).expect("an ACL file");
         assert_eq!(
             found.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            ["allow user ann any b", "allow any %c/d"]
+            ["allow user ann any b", "allow unchecked any %c/d"]
         );
-        assert_eq!(skipped.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [2, 3, 5]);
+        assert_eq!(skipped.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [2, 3, 5, 6]);
     }
 
     #[test]

@@ -57,7 +57,10 @@ fn lines(plan: &Plan) -> Vec<String> {
 /// The rules as a node reads them from their text.
 #[track_caller]
 fn rules(plan: &Plan) -> Rules {
-    Rules(lines(plan).iter().map(|line| Rule::read(line).unwrap()).collect())
+    let rules = Rules(lines(plan).iter().map(|line| Rule::read(line).unwrap()).collect());
+    let known = auth::KnownNames { binds_client_ids: false, ..auth::KnownNames::ANYTHING };
+    assert_eq!(rules.refusals(&Rules::default(), known, Rule::to_string), []);
+    rules
 }
 
 /// Answers `USER CLIENT ACTION [TOPIC [QOS]]`. The user `-` is anonymous; `USER@ADDRESS` gives an address, and

@@ -36,8 +36,12 @@ impl Cluster {
         if all_understand && level > self.feature_level {
             let normalized_before = self.normalizes_member_names();
             let numbered_by_element = self.numbers_rows_by_element();
+            let (was_closing_topics, is_upgrade) = (self.keeps_topics_closed(), self.feature_level > 0);
             self.feature_level = level;
             self.keep_api_closed();
+            if !was_closing_topics && self.keeps_topics_closed() {
+                self.begin_default_policy(is_upgrade);
+            }
             if !numbered_by_element && self.numbers_rows_by_element() {
                 self.begin_row_id_cutover();
             }
@@ -335,6 +339,11 @@ impl Cluster {
 
     /// The HTTP API stays [closed](Self::is_api_closed) once it was.
     pub fn closes_api_for_good(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
+    /// The state remembers that the topics were [closed](crate::DefaultPolicy).
+    pub(crate) fn keeps_topics_closed(&self) -> bool {
         self.feature_level >= V0_5
     }
 

@@ -46,6 +46,11 @@ impl Command {
             Self::Authorized { credential: crate::ApiCredential::Unprotected, .. } => {
                 Row { level: release::V0_5, ..self.row() }
             }
+            Self::Settings(Change::SetRules { rules, .. } | Change::SetTenantRules { rules, .. })
+                if rules.0.iter().any(auth::Rule::needs_release_0_5) =>
+            {
+                Row { level: release::V0_5, ..self.row() }
+            }
             _ => self.row(),
         }
     }

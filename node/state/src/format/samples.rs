@@ -547,3 +547,20 @@ pub(super) fn samples_since_0_5() -> Samples {
         ),
     ]
 }
+
+/// What release 0.5 has added to the ACL.
+pub(super) fn acl_samples() -> Samples {
+    let set = |rule: &str| {
+        let rules = Rules([rule.parse().expect("a rule")].into());
+        Command::Settings(Change::SetRules { rules, expected: None })
+    };
+    vec![
+        (
+            "CloseTopics",
+            Command::Settings(Change::DefaultPolicy { change: crate::DefaultPolicyChange::Close }),
+        ),
+        ("ConsumeRule", set("allow consume a")),
+        ("RuleWithoutConsume", set("allow publish,subscribe,retain a")),
+        ("UncheckedRule", set("deny unchecked any a")),
+    ]
+}

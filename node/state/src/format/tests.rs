@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use util::fixture::{self, Item, pinned};
 
 use super::fields::FieldError;
-use super::samples::{samples, samples_since_0_3, samples_since_0_4, samples_since_0_5};
+use super::samples::{acl_samples, samples, samples_since_0_3, samples_since_0_4, samples_since_0_5};
 use super::v1;
 use crate::{Command, PackError, release};
 
@@ -22,7 +22,7 @@ fn encoded_samples(level: u32) -> Vec<Item> {
     let encode = |(name, command): (&str, Command)| (name.to_owned(), command.encode_for(level).expect(name));
     let newer = samples_since_0_3().into_iter().filter(|_| level >= release::V0_3);
     let newest = samples_since_0_4().into_iter().filter(|_| level >= release::V0_4);
-    let current = samples_since_0_5().into_iter().filter(|_| level >= release::V0_5);
+    let current = samples_since_0_5().into_iter().chain(acl_samples()).filter(|_| level >= release::V0_5);
     samples().into_iter().chain(newer).chain(newest).chain(current).map(encode).collect()
 }
 
@@ -133,4 +133,16 @@ fn credentials_do_not_nest() {
     let command = Box::new(sample("AuthorizedWithoutKeys"));
     let twice = Command::Authorized { credential: crate::ApiCredential::NoKeys, command };
     assert!(take_whole(&twice.encode()).is_err());
+}
+
+#[test]
+fn rules_that_release_0_4_would_misread_are_not_encoded_for_it() {
+    for (name, command) in acl_samples() {
+        assert_eq!(
+            command.encode_for(release::V0_4).map_err(|error| error.needed),
+            Err(release::V0_5),
+            "{name}"
+        );
+        assert_eq!(take_whole(&command.encode()), Ok(command), "{name}");
+    }
 }

@@ -217,6 +217,7 @@ impl State {
             // Replacing a leaked API key takes a new one.
             Change::Ban { .. }
             | Change::SetRules { .. }
+            | Change::DefaultPolicy { .. }
             | Change::SetUser { .. }
             | Change::AddApiKey { .. }
             | Change::SetTenant { .. }

@@ -428,6 +428,7 @@ impl State {
             Err(why) => return Outcome::Unchanged(why),
         };
         cluster.keep_api_closed();
+        cluster.tighten_default_policy(change);
         if let Some(Change::SetTenant { .. } | Change::SetUserQuotas { .. }) = changed {
             cluster.settings.groups.retry_starved();
         }

@@ -160,6 +160,7 @@ impl Loader {
             removed_users,
             identity,
             was_api_closed,
+            default_policy,
             apply_locks,
         } = globals;
         let epoch_ids =
@@ -185,6 +186,7 @@ impl Loader {
         cluster.was_api_closed = was_api_closed;
         cluster.credit = credit;
         cluster.settings.apply_locks = apply_locks;
+        cluster.settings.default_policy = default_policy;
         cluster.settings.groups.starved = starved_users;
         cluster.settings.removed_users = removed_users;
         cluster.settings.flows.restore_revision(flows_revision);

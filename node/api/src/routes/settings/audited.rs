@@ -59,6 +59,7 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
         Change::SetTenantRules { tenant, rules, .. } => {
             json!({ "tenant": tenant, "rules": rules.0.iter().map(auth::Rule::local_text).collect::<Vec<_>>() })
         }
+        Change::DefaultPolicy { .. } => Value::Null,
         Change::ApplyLock { run, .. } => json!(run),
         Change::RemoveTenant { tenant, .. } => json!(tenant),
         Change::SetUserQuotas { user, quotas } => json!({ "name": user, "quotas": Quotas::from(*quotas) }),

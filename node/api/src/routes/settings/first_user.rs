@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use server::{Member, Node};
+use state::Authentication;
 
 use crate::ErrorKind;
 use crate::caller::Caller;
@@ -11,19 +12,21 @@ use crate::inquiry::{Question, ask};
 use crate::members::Names;
 use crate::settings::FirstUserImpact;
 
-/// The number of clients on this node, if a user would switch it from allowing to denying by default.
+/// The number of clients on this node, if a user would make it begin to authenticate them.
 pub fn here(member: &Member) -> Option<u64> {
-    let mut policy = (**member.broker.acl.policy()).clone();
-    let allows_now = policy.permits_unmatched();
-    policy.has_users = true;
-    (allows_now && !policy.permits_unmatched()).then(|| member.broker.clients().len() as u64)
+    (!member.broker.acl.policy().asks_clients()).then(|| member.broker.clients().len() as u64)
 }
 
-/// Keeps a tenant's key from adding the cluster's first user or removing its last, if that decides whether clients
-/// outside the tenant must authenticate. `removed`: how many users the change removes.
+/// Keeps a tenant's key from adding the cluster's first user, if that decides whether clients outside the tenant must
+/// authenticate. The same goes for removing the last one, until the cluster remembers that it had users. `removed`: how
+/// many users the change removes.
 pub fn authorize(member: &Member, caller: &Caller, removed: usize) -> Result<(), ApiError> {
-    let is_decisive = member.broker.state().settings().user_count() <= removed;
-    if caller.admission.tenant().is_none() || !is_decisive || member.broker.acl.policy().permissions.asks {
+    let policy = member.broker.acl.policy();
+    let is_settled = policy.has_had_users || policy.permissions.authentication == Authentication::Logins;
+    if caller.admission.tenant().is_none()
+        || is_settled
+        || member.broker.state().settings().user_count() > removed
+    {
         return Ok(());
     }
     let what = "adding the cluster's first user or removing its last changes authentication for all clients: ask an \
@@ -57,7 +60,7 @@ mod tests {
 
         let member = here.node.member().expect("serving");
         let mut permissions = member.broker.acl.policy().permissions;
-        permissions.asks = true;
+        permissions.authentication = state::Authentication::Logins;
         member.broker.acl.set_permissions(permissions);
         assert_eq!(impact().await, json!({ "restricts": false, "clients": 0, "unanswered": [] }));
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use auth::{Ask, KnownNames, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
+use auth::{Ask, ClientIds, KnownNames, Membership, Rule, Rules, Subject, TENANT_RULES_MAX};
 use axum::extract::State;
 use axum::{Extension, Json};
 use mqtt::{QoS, Tenant, tenant, topic};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use server::Node;
+use server::{Member, Node};
 use state::Change;
 use util::env;
 
@@ -28,6 +28,21 @@ pub async fn show(State(node): State<Arc<Node>>, view: View) -> Reply<RuleList> 
 }
 
 async fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
+    with_stored(node, view, |rules, revision, known, text| RuleList {
+        revision,
+        rules: rules.0.iter().map(text).collect(),
+        warnings: rules.lint(known, text),
+        binds_client_ids: known.binds_client_ids,
+    })
+    .await
+}
+
+/// Calls `work` off the runtime with the view's rules, their revision, the cluster's names, and how to print a rule.
+async fn with_stored<T: Send + 'static>(
+    node: &Node,
+    view: &View,
+    work: impl FnOnce(&Rules, u64, KnownNames<'_>, fn(&Rule) -> String) -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let member = member_of(node)?;
     let (rules, revision) = {
         let state = member.broker.state();
@@ -40,14 +55,30 @@ async fn rule_list(node: &Node, view: &View) -> Result<RuleList, ApiError> {
         }
     };
     let text: fn(&Rule) -> String = if view.tenant().is_some() { Rule::local_text } else { Rule::to_string };
-    let list = env::blocking(move || {
+    let binds_client_ids = node.config().auth.client_ids != ClientIds::Any;
+    let done = env::blocking(move || {
         let known = KnownNames {
             has_user: &|name| member.broker.state().settings().user(name).is_some(),
             has_tenant: &|name| member.broker.state().settings().tenant(name).is_some(),
+            tenant_of_user: &|name| tenant_of_user(&member, name),
+            binds_client_ids,
         };
-        RuleList { revision, rules: rules.0.iter().map(text).collect(), warnings: rules.lint(known, text) }
+        work(&rules, revision, known, text)
     });
-    Ok(list.await)
+    Ok(done.await)
+}
+
+fn tenant_of_user(member: &Member, local_name: &str) -> Option<String> {
+    let state = member.broker.state();
+    let namesakes = state.settings().login_candidates(local_name);
+    namesakes.iter().find_map(|(name, _)| Some(state.settings().tenant_of(name)?.0.to_owned()))
+}
+
+/// Refuses the first new rule that would fail open.
+async fn refuse_mistakes(node: &Node, view: &View, rules: Rules) -> Result<(), ApiError> {
+    let refusals =
+        with_stored(node, view, move |stored, _, known, text| rules.refusals(stored, known, text)).await?;
+    refusals.into_iter().next().map_or(Ok(()), |refusal| Err(ApiError::invalid(refusal.message)))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -66,6 +97,7 @@ pub async fn set(
     Body(RulesRequest { rules, revision }): Body<RulesRequest>,
 ) -> Reply<RuleList> {
     let rules = rules_of(&rules, view.tenant())?;
+    let proposed = rules.clone();
     let wanted = match view.tenant() {
         None if own => return Err(ApiError::invalid("own requires the parameter tenant")),
         None => Change::SetRules { rules, expected: revision },
@@ -83,6 +115,7 @@ pub async fn set(
         }
         Some(tenant) => Change::SetTenantRules { tenant: tenant.clone(), rules, expected: revision },
     };
+    refuse_mistakes(&node, &view, proposed).await?;
     run_to_completion(async move {
         change(&node, &caller, "rules_set", wanted).await?;
         rule_list(&node, &view).await
@@ -141,8 +174,14 @@ pub async fn check(
             topic::valid_filter(&check.topic, levels_max).map_err(wrong)?;
             Ask::Subscribe { filter: &mounted, qos }
         }
+        "consume" => {
+            topic::valid_filter(&check.topic, levels_max).map_err(wrong)?;
+            Ask::Consume { queue: "", filter: &mounted, qos }
+        }
         other => {
-            return Err(ApiError::invalid(format!("action must be publish or subscribe, not {other:?}")));
+            return Err(ApiError::invalid(format!(
+                "action must be publish, subscribe or consume, not {other:?}"
+            )));
         }
     };
     let address = check.address.as_deref().map(str::parse).transpose();

@@ -75,6 +75,7 @@ pub async fn plan(
     planner.groups();
     // Last, so that no new user can publish before its storage, quotas and rules exist.
     planner.users().await?;
+    let acl_warnings = lint::acls(api, wanted, &current, &mut planner.problems).await;
     source.report(std::mem::take(&mut planner.problems))?;
     for step in &mut planner.steps {
         if step.action == Action::Create && tenant::split_name(&step.name).is_some() {
@@ -87,7 +88,7 @@ pub async fn plan(
         planner.absent_sections().await;
     }
     let mut plan = Plan::new(api, planner.steps, planner.kept).await?;
-    plan.warnings = lint::warnings(api, wanted, &current).await;
+    plan.warnings = lint::warnings(acl_warnings, wanted, &current);
     Ok(plan)
 }
 

@@ -130,7 +130,7 @@ impl Planner<'_> {
         removals.retain(|(step, user)| !user.is_generated && !wanted.prune.keeps_user(&step.name));
         if lists_none && !removals.is_empty() && removals.len() == current.users.iter().flatten().count() {
             let message =
-                "pruning every user can turn authentication off: list one, or use `rookery users rm`";
+                "pruning every user would lock all of them out: list one, or use `rookery users rm`";
             self.problems.add(Section::Users, "", message);
         }
         let names: Vec<_> = removals.iter().map(|(step, _)| &step.name).collect();

@@ -1,6 +1,7 @@
 //! What operators set for the whole cluster: users, their groups, rules, bans, API keys and flows.
 
 pub(crate) mod apply_locks;
+pub(crate) mod default_policy;
 pub(crate) mod flows;
 mod local_names;
 mod rotation;
@@ -23,6 +24,7 @@ use mqtt::Tenant;
 use serde::{Deserialize, Serialize};
 
 use self::apply_locks::{ApplyLocks, LockAction};
+use self::default_policy::{DefaultPolicy, DefaultPolicyChange};
 use self::flows::{Flow, Flows};
 use self::local_names::LocalNames;
 use self::rotation::PreviousCredentials;
@@ -84,6 +86,9 @@ pub enum Change {
     SetRules {
         rules: Rules,
         expected: Option<u64>,
+    },
+    DefaultPolicy {
+        change: DefaultPolicyChange,
     },
     /// `for_ms`: `None`: until it is lifted.
     Ban {
@@ -208,6 +213,7 @@ pub struct Settings {
     rules: Rules,
     /// Of the rules: how often they have been replaced.
     revision: u64,
+    pub(crate) default_policy: DefaultPolicy,
     pub(crate) bans: CowMap<Ban>,
     /// Bans that older releases stored under a name that is not in its canonical form: (canonical key, stored
     /// key).
@@ -255,6 +261,8 @@ impl Settings {
             flows,
             schemas,
             tenants,
+            // A record of what there was.
+            default_policy: _,
             // Transient.
             apply_locks: _,
             removed_users: _,
@@ -289,6 +297,7 @@ impl Settings {
         let Self {
             tenants,
             apply_locks,
+            default_policy,
             // Items.
             users: _,
             groups: _,
@@ -314,6 +323,9 @@ impl Settings {
         } = self;
         tenants.retire(tenant, at_ms);
         apply_locks.remove_tenant(tenant);
+        if default_policy.allowlists.contains(tenant.name()) {
+            Arc::make_mut(&mut default_policy.allowlists).remove(tenant.name());
+        }
     }
 
     /// A rough estimate of the memory.
@@ -370,6 +382,7 @@ impl Settings {
                 }
                 self.set_rules(rules.clone(), self.revision + 1);
             }
+            Change::DefaultPolicy { change } => return Ok(self.default_policy.change(change)),
             Change::Ban { banned, reason, for_ms } => {
                 if self.bans.len() >= BANS_MAX && self.bans.get(&key(banned)).is_none() {
                     return Err(Unchanged::Full);

@@ -171,6 +171,7 @@ impl Parts {
             credit: cluster.credit,
             was_api_closed: cluster.was_api_closed,
             apply_locks: cluster.settings.apply_locks.clone(),
+            default_policy: cluster.settings.default_policy.clone(),
             starved_users: cluster.settings.groups.starved.clone(),
             removed_users: cluster.settings.removed_users.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),

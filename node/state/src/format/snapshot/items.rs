@@ -238,6 +238,8 @@ pub(crate) struct Globals {
     pub was_api_closed: bool,
     #[serde(skip)]
     pub apply_locks: crate::cluster::settings::apply_locks::ApplyLocks,
+    #[serde(skip)]
+    pub default_policy: crate::DefaultPolicy,
 }
 
 #[derive(Serialize, Deserialize)]

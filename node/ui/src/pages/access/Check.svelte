@@ -14,7 +14,7 @@
   let user = $state('');
   let client = $state('');
   let address = $state('');
-  let action = $state<'publish' | 'subscribe'>('publish');
+  let action = $state<'publish' | 'subscribe' | 'consume'>('publish');
   let topic = $state('');
   const attempt = new Attempt();
   interface Answer {
@@ -44,7 +44,7 @@
       <Field label={t.wants}>
         {#snippet children(field)}
           <select {...field} bind:value={action}>
-            {#each ['publish', 'subscribe'] as const as name (name)}
+            {#each ['publish', 'subscribe', 'consume'] as const as name (name)}
               <option value={name}>{t.actions[name]}</option>
             {/each}
           </select>

@@ -53,7 +53,7 @@ const texts: typeof en = {
   rulesText: '每行一条规则',
   ruleForm:
     '先写 allow（允许）或 deny（拒绝），再写对象（user 用户名、client 客户端 ID、address 网段、anonymous；不写表示所有人），' +
-    '然后是 publish、subscribe、retain 或 any，最后是主题。%u 代表用户名，%c 代表客户端 ID。',
+    '然后是 publish、subscribe、retain、consume 或 any，最后是主题。%u 代表用户名，%c 代表客户端 ID。',
   up: (number) => `上移规则 ${number}`,
   down: (number) => `下移规则 ${number}`,
   removeRule: (number) => `移除规则 ${number}`,
@@ -62,7 +62,7 @@ const texts: typeof en = {
   rulesSaved: '规则已在所有节点生效。',
   decides: '已匹配',
   noRules: '还没有规则',
-  noRulesHelp: '如果客户端无需登录，则允许所有操作；否则不允许任何操作。',
+  noRulesHelp: '在添加第一个用户、认证方式或允许规则之前，允许所有操作；此后默认拒绝。',
 
   check: '测试 ACL',
   user: '用户',
@@ -70,14 +70,14 @@ const texts: typeof en = {
   address: '地址',
   nobodyHint: '留空表示匿名。',
   wants: '操作',
-  actions: { publish: '发布', subscribe: '订阅' },
+  actions: { publish: '发布', subscribe: '订阅', consume: '消费' },
   topic: '主题',
   filter: '主题过滤器',
   ask: '检查',
   allowed: '允许',
   denied: '拒绝',
   becauseOf: '匹配的规则：',
-  noMatch: '没有匹配的规则，由配置项 auth.no_match 决定。',
+  noMatch: '没有匹配的规则，由默认策略决定。',
   savedOnly: '您的更改尚未保存，未计入结果。',
 
   who: '对象',
