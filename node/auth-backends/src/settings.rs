@@ -64,7 +64,7 @@ section! {
         /// Required value of the iss claim. Empty: not checked.
         #[applies(NewConnections)]
         issuer: Option<String> = None;
-        /// Accepted values of the aud claim; one must match. Empty: not checked.
+        /// Accepted values of the aud claim; one must match. Empty: tokens that name an audience are refused.
         #[applies(NewConnections)]
         audience: Vec<String> = Vec::new();
         /// The claim with the username.

@@ -29,7 +29,6 @@ impl Effective {
             .into_iter()
             .chain(certificates)
             .chain(forwarding(config))
-            .chain(any_audience(config))
             .chain(doubtful_subscriptions(config))
             .collect()
     }
@@ -70,16 +69,6 @@ fn forwarding(config: &Config) -> impl Iterator<Item = String> {
                 .then_some("includes every address, so clients can forge theirs: list only your proxies")
         };
         Some(format!("{}.forwarded_trusted {}", listener.section, what?))
-    })
-}
-
-/// Without an audience, tokens made for other services are accepted.
-fn any_audience(config: &Config) -> Option<String> {
-    let is_open = config.auth_jwt.is_set() && config.auth_jwt.audience.is_empty();
-    is_open.then(|| {
-        "auth.jwt.audience is not set, so tokens issued for other services are accepted. Set it \
-         to your tokens' aud claim"
-            .to_owned()
     })
 }
 
@@ -129,18 +118,6 @@ mod tests {
             let warnings: String = forwarding(&config).collect();
             assert!(warnings.contains(expected) && warnings.is_empty() == expected.is_empty(), "{warnings}");
         }
-    }
-
-    #[test]
-    fn tokens_for_any_audience_are_named() {
-        let mut config = Config::default();
-        assert_eq!(any_audience(&config), None);
-        config.auth_jwt.secret_file = Some("secret".into());
-        assert!(
-            any_audience(&config).is_some_and(|warning| warning.starts_with("auth.jwt.audience is not set"))
-        );
-        config.auth_jwt.audience = vec!["mqtt".to_owned()];
-        assert_eq!(any_audience(&config), None);
     }
 
     #[test]

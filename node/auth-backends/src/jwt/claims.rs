@@ -21,7 +21,8 @@ pub const NOT_YET_VALID: Failure = no("token is not valid yet");
 pub const NO_EXPIRY: Failure = no("token has no expiry");
 pub const BAD_TIME: Failure = no("token has a non-numeric time claim");
 pub const ISSUER: Failure = no("token issuer mismatch");
-pub const AUDIENCE: Failure = no("token audience mismatch");
+pub const AUDIENCE: Failure =
+    no("token is for another audience: to accept it, add its aud claim to auth.jwt.audience");
 pub const NO_USER: Failure = no("token has no username claim");
 pub const ANOTHER: Failure = no("token was issued for another client");
 pub const BAD_RULES: Failure = no("token has invalid ACL rules");
@@ -91,7 +92,7 @@ impl Requirement {
 pub struct Expected {
     /// `iss`; `None`: any.
     pub issuer: Option<String>,
-    /// `aud` has to name one of these; empty: any.
+    /// `aud` has to name one of these; empty: it must name none.
     pub audience: Vec<String>,
     /// `exp` is required.
     pub expiry_required: bool,
@@ -140,7 +141,7 @@ impl Expected {
         {
             return Err(ISSUER);
         }
-        if !self.audience.is_empty() && !self.is_for_us(claims.get("aud")) {
+        if !self.is_for_us(claims.get("aud")) {
             return Err(AUDIENCE);
         }
         if !self.requirements.iter().all(|requirement| requirement.holds(claims, login)) {
@@ -191,12 +192,14 @@ impl Expected {
         })
     }
 
+    /// [RFC 7519 4.1.3]
     fn is_for_us(&self, audience: Option<&Value>) -> bool {
         let ours = |audience: &Value| audience.as_str().is_some_and(|a| self.audience.iter().any(|o| o == a));
         match audience {
+            None | Some(Value::Null) => self.audience.is_empty(),
+            Some(Value::Array(none)) if none.is_empty() => self.audience.is_empty(),
             Some(Value::Array(several)) => several.iter().any(ours),
             Some(one) => ours(one),
-            None => false,
         }
     }
 }
@@ -328,7 +331,8 @@ mod tests {
         ] {
             let claims = json!({"sub": "ann", "exp": NOW_S + 1, "iss": iss, "aud": aud});
             assert_eq!(judge(&strict, claims.clone()).err(), failure, "{claims}");
-            assert!(judge(&expected(), claims).is_ok(), "they are not checked");
+            let names_none = aud.is_null() || aud == json!([]);
+            assert_eq!(judge(&expected(), claims).err(), (!names_none).then_some(AUDIENCE), "{aud}");
         }
         assert_eq!(judge(&strict, json!({"sub": "ann", "exp": NOW_S + 1})).err(), Some(ISSUER));
     }

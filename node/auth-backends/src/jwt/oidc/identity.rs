@@ -104,15 +104,12 @@ fn check_client(
     config: &OidcConfig,
     audiences: &[&str],
 ) -> Result<(), Rejection> {
-    let is_id_token = config.audience.is_none();
-    // The provider decides which clients get access tokens for an API [RFC 9068 4].
-    if !is_id_token && config.allowed_clients.is_empty() {
-        return Ok(());
-    }
-    let clients = match CLIENT_CLAIMS.into_iter().find_map(|claim| claims.get(claim)) {
+    let clients: Vec<&str> = match CLIENT_CLAIMS.into_iter().find_map(|claim| claims.get(claim)) {
         Some(Value::String(client)) => vec![client.as_str()],
-        // Any of its audiences may have requested it.
-        None if is_id_token => audiences.to_vec(),
+        // Any of its other audiences may have requested it.
+        None if config.audience.is_none() || config.allowed_clients.is_empty() => {
+            audiences.iter().copied().filter(|audience| *audience != config.required_audience()).collect()
+        }
         _ => return Err(Rejection::Claims("token has no valid azp or client_id claim")),
     };
     let is_allowed =
@@ -162,7 +159,7 @@ pub(super) fn admits_to_mqtt(devices: &JwtConfig, config: &OidcConfig, audiences
     let is_for_devices = |audience: &String| audiences.contains(&audience.as_str());
     has_public_keys
         && (devices.issuer.is_none() || devices.issuer == config.issuer)
-        && (devices.audience.is_empty() || devices.audience.iter().any(is_for_devices))
+        && devices.audience.iter().any(is_for_devices)
 }
 
 fn strings_at<'a>(claims: &'a Map<String, Value>, path: &str) -> Vec<&'a str> {

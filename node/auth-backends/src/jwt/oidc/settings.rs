@@ -23,8 +23,7 @@ section! {
         /// How the client secret is sent. auto: client_secret_basic, unless the provider's metadata lists only
         /// client_secret_post.
         client_auth_method: ClientAuthMethod = ClientAuthMethod::Auto;
-        /// IDs of other clients whose tokens are accepted, such as a command-line tool's. Empty: ID tokens must be
-        /// issued to client_id, and access tokens for audience may be issued to any client.
+        /// IDs of clients whose tokens are accepted besides those of client_id, such as a command-line tool's.
         allowed_clients: Vec<String> = Vec::new();
         /// Required value of the aud claim. When set, the dashboard sends its access token. Empty: client_id is
         /// required, and the dashboard sends its ID token.

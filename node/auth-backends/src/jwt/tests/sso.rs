@@ -178,7 +178,9 @@ async fn invalid_tokens_are_refused() {
     // With an audience of its own, the API refuses ID tokens.
     let oidc = start(&OidcConfig { audience: Some("api".to_owned()), ..provider.config() }, PROMPT);
     assert!(matches!(verify(&oidc, &provider.token(&json!({}))).await, Err(Rejection::Audience { .. })));
-    verify(&oidc, &provider.token(&json!({"aud": ["account", "api"]}))).await.expect("valid");
+    verify(&oidc, &provider.token(&json!({"aud": ["account", "api"], "azp": "dashboard"})))
+        .await
+        .expect("valid");
 }
 
 #[tokio::test]
@@ -197,8 +199,11 @@ async fn tokens_of_other_clients_are_refused_unless_allowed() {
         (None, None, json!({"appid": "wiki"}), false),
         (None, Some("cli"), json!({"aud": ["dashboard", "cli"], "azp": "cli"}), true),
         (None, Some("cli"), json!({"azp": "wiki"}), false),
-        (Some("api"), None, json!({"aud": ["api", "account"], "azp": "ci"}), true),
-        (Some("dashboard"), None, json!({"azp": "ci"}), true),
+        (Some("api"), None, json!({"aud": ["api", "account"], "azp": "ci"}), false),
+        (Some("api"), None, json!({"aud": ["api", "account"], "azp": "dashboard"}), true),
+        (Some("api"), None, json!({"aud": ["api", "wiki"]}), false),
+        (Some("api"), None, json!({"aud": "api"}), true),
+        (Some("dashboard"), None, json!({"azp": "ci"}), false),
         (Some("api"), Some("ci"), json!({"aud": "api", "client_id": "ci"}), true),
         (Some("api"), Some("ci"), json!({"aud": "api", "azp": "dashboard"}), true),
         (Some("api"), Some("ci"), json!({"aud": "api", "azp": "wiki"}), false),
@@ -288,11 +293,11 @@ async fn no_token_is_valid_for_both_mqtt_and_the_api() {
     };
     for (devices, is_valid) in [
         (devices(&["mqtt"]), true),
-        (devices(&[]), false),
+        (devices(&[]), true),
         (devices(&["mqtt", "api"]), false),
         (devices(&["dashboard"]), false),
-        (JwtConfig { issuer: config.issuer.clone(), ..devices(&[]) }, false),
-        (JwtConfig { issuer: Some("https://other.example".to_owned()), ..devices(&[]) }, true),
+        (JwtConfig { issuer: config.issuer.clone(), ..devices(&["api"]) }, false),
+        (JwtConfig { issuer: Some("https://other.example".to_owned()), ..devices(&["api"]) }, true),
         (JwtConfig { secret_file: Some("secret".into()), ..JwtConfig::default() }, true),
     ] {
         assert_eq!(Oidc::check(&config, &devices).is_ok(), is_valid, "{devices:?}");

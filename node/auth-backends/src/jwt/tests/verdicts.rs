@@ -115,7 +115,7 @@ async fn required_claims() {
         (json!({"exp": null}), claims::BAD_TIME.what),
         (json!({"nbf": now_s + 3600}), "token is not valid yet"),
         (json!({"iss": "https://other"}), "token issuer mismatch"),
-        (json!({"aud": "other"}), "token audience mismatch"),
+        (json!({"aud": "other"}), claims::AUDIENCE.what),
         (json!({"device": "c2"}), "token was issued for another client"),
         (json!({"sub": ""}), "token has no username claim"),
         (json!({"acl": ["allow any"]}), "token has invalid ACL rules"),

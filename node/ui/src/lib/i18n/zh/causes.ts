@@ -77,7 +77,8 @@ export const causes = {
   'token has no expiry': '令牌缺少过期时间',
   'token has a non-numeric time claim': '令牌的时间声明不是数字',
   'token issuer mismatch': '令牌签发者不匹配',
-  'token audience mismatch': '令牌受众不匹配',
+  'token is for another audience: to accept it, add its aud claim to auth.jwt.audience':
+    '令牌属于其他受众：如需接受，请将其 aud 声明加入 auth.jwt.audience',
   'token has no username claim': '令牌缺少用户名声明',
   'token was issued for another client': '令牌属于其他客户端',
   'token has invalid ACL rules': '令牌中的 ACL 规则无效',
