@@ -108,6 +108,7 @@ mod recover;
 mod retained;
 mod retained_api;
 mod reused_names;
+mod revocation;
 mod rivals;
 mod routes;
 mod sender_stamps;

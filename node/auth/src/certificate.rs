@@ -59,6 +59,15 @@ impl Certificate {
         }
     }
 
+    /// A verified certificate that cannot be parsed. Its holder must not pass for a client without one.
+    pub fn unreadable() -> Self {
+        Self {
+            organization: SubjectAttribute::Unusable,
+            organizational_unit: SubjectAttribute::Unusable,
+            ..Self::default()
+        }
+    }
+
     /// A certificate with a Common Name and nothing else; `None` if that name cannot be used.
     pub fn named(common_name: &str) -> Option<Self> {
         Some(Self { common_name: Some(name(common_name)?), ..Self::default() })

@@ -17,6 +17,14 @@ impl Chain {
         self.0.is_empty()
     }
 
+    /// The authenticator whose principals have this [method](crate::Principal::method).
+    pub fn find(&self, method: &str) -> Option<&dyn Authenticator> {
+        self.0
+            .iter()
+            .map(|authenticator| &**authenticator)
+            .find(|authenticator| authenticator.name() == method)
+    }
+
     /// Asks the authenticators in order; [`Verdict::Pass`]: none of them decides.
     pub fn judge(&self, login: Arc<Login>, judge: Judge) {
         self.clone().ask(0, login, judge);

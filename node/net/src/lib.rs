@@ -40,7 +40,7 @@ pub use proxy::{ForwardedHeader, ForwardedPolicy, ProxySources};
 pub use server::Server;
 pub use tls::{
     Acceptor, HandshakeFailure, HandshakeLog, Loaded, RECORD_BYTES, Role as TlsRole, Sighting, TenantDomain,
-    TicketKey, TicketKeySet, TicketKeys, TlsFileError, TlsFiles, Validity, hello,
+    TicketKey, TicketKeySet, TicketKeys, TlsFileError, TlsFiles, Validity, attribute_text, hello,
 };
 pub use websocket::{AllowedOrigin, OriginPolicy};
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use auth::{Access, Ask, Failure, FailureHistory, Login, Outcome, Password, Principal, TOO_MANY, Verdict};
+use auth::{
+    Access, Ask, CertificateAuthenticator, Failure, FailureHistory, Login, Outcome, Password, Principal,
+    TOO_MANY, Verdict,
+};
 use mqtt::{Connect, ReasonCode, Tenant, tenant};
 use session::{AuthStep, Conn, ConnectRequest, Event, LogIn, Metric, Reason, Rejection};
 use state::{CONSUMER_PREFIX, Change};
@@ -19,6 +22,10 @@ const BANNED: Failure = Failure::new(ReasonCode::Banned, "banned");
 const NO_LEASE: Failure = Failure::new(ReasonCode::ServerUnavailable, NO_QUORUM);
 const NOT_PROVED: Failure = Failure::new(ReasonCode::NotAuthorized, "authentication required");
 const UNKNOWN: Failure = Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
+const NAMELESS: Failure = Failure::new(
+    ReasonCode::NotAuthorized,
+    "the certificate has no usable name: reissue it, or see auth.certificate_name",
+);
 const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
 const NOT_ITS_ID: Failure =
     Failure::new(ReasonCode::ClientIdentifierNotValid, "client ID is not allowed for this user");
@@ -219,13 +226,28 @@ impl Authentication {
                 Some(0) => EXPIRED,
                 valid_for_ms => return success(Some(principal), valid_for_ms),
             },
-            // The client gave a user name that nobody knows.
-            Verdict::Pass if login.username.is_some() && self.acl.policy().asks_clients() => UNKNOWN,
-            Verdict::Pass if access.admits_anonymous() => return success(None, None),
-            Verdict::Pass => NOT_PROVED,
+            Verdict::Pass => match self.anonymous_refusal(access, login) {
+                Some(failure) => failure,
+                None => return success(None, None),
+            },
             Verdict::Deny(failure) => failure,
         };
         self.fail(access, conn, login, failure);
+    }
+
+    /// Why a client that no authenticator recognizes is not anonymous. One that presents credentials never is.
+    fn anonymous_refusal(&self, access: &Access, login: &Login) -> Option<Failure> {
+        let asks = self.acl.policy().asks_clients();
+        let has_password = login.password.as_ref().is_some_and(|password| !password.expose().is_empty());
+        let needs_name = access.chain().find(CertificateAuthenticator::NAME).is_some()
+            || asks && login.common_name().is_none();
+        if asks && (login.username.is_some() || has_password) {
+            Some(UNKNOWN)
+        } else if login.certificate.is_some() && needs_name {
+            Some(NAMELESS)
+        } else {
+            (!access.admits_anonymous()).then_some(NOT_PROVED)
+        }
     }
 
     /// Answers a connection whose client failed to authenticate. The more often that happened from the same

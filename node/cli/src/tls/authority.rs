@@ -297,7 +297,7 @@ impl Authority {
             if params.distinguished_name.get(&kind).is_some() {
                 return Err(unsupported());
             }
-            params.distinguished_name.push(kind, attribute.as_str().map_err(|_| unsupported())?);
+            params.distinguished_name.push(kind, net::attribute_text(attribute).ok_or_else(unsupported)?);
         }
         for extension in old.extensions() {
             use ParsedExtension::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};

@@ -60,11 +60,11 @@ pub struct Record {
 
 impl Record {
     pub fn new(path: &Path, ca: &str, certificate: &X509Certificate<'_>) -> Self {
-        let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+        let common_name = certificate.subject().iter_common_name().next().and_then(net::attribute_text);
         Self {
             name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
             subject: certificate.subject().to_string(),
-            common_name: common_name.map(str::to_owned),
+            common_name,
             serial: serial_hex(certificate.raw_serial()),
             expires_at_s: certificate.validity().not_after.timestamp(),
             is_device: !is_server(certificate),

@@ -217,6 +217,8 @@ fn the_name_of_a_verified_certificate() {
             .expect("read")
             .expect("whole");
         assert_eq!(common_name(&header), expected, "{client:#x} {verify} {names:?}");
+        let is_verified = verify == 0 && ![0x01, 0x06].contains(&client);
+        assert_eq!(header.certificate.is_some(), is_verified, "{client:#x} {verify} {names:?}");
     }
 }
 

@@ -121,7 +121,7 @@ fn of_ssl(value: &[u8]) -> Result<Option<Arc<Certificate>>, Malformed> {
         return Ok(None);
     }
     let name = name.and_then(|name| std::str::from_utf8(name).ok());
-    Ok(name.and_then(Certificate::named).map(Arc::new))
+    Ok(Some(Arc::new(name.and_then(Certificate::named).unwrap_or_default())))
 }
 
 /// Takes the next item: type, length and value.

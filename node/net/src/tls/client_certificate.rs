@@ -1,13 +1,36 @@
 //! Extracts the names from a verified client certificate.
 
 use auth::{Certificate, SubjectAttribute};
+use x509_parser::asn1_rs::{BmpString, Tag, UniversalString};
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
 
 /// The bytes are not exactly one DER-encoded certificate [RFC 5280, 4.1].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid certificate")]
 pub(super) struct UnreadableCertificate;
+
+/// The value of a name's attribute, in any encoding of a DirectoryString [RFC 5280, 4.1.2.4]. `None`: it is not text.
+pub fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = attribute.attr_value();
+    match value.tag() {
+        Tag::BmpString if value.data.len().is_multiple_of(2) => {
+            Some(BmpString::try_from(value).ok()?.string())
+        }
+        Tag::UniversalString => Some(UniversalString::try_from(value).ok()?.string()),
+        // Nobody implements T.61: issuers write UTF-8 or Latin-1.
+        Tag::TeletexString => Some(match str::from_utf8(value.data) {
+            Ok(text) => text.to_owned(),
+            Err(_) => value.data.iter().copied().map(char::from).collect(),
+        }),
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
+}
+
+fn subject_attribute<'a>(all: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>) -> SubjectAttribute {
+    let values: Vec<_> = all.map(attribute_text).collect();
+    SubjectAttribute::new(values.iter().map(Option::as_deref))
+}
 
 pub(super) fn parse(der: &[u8]) -> Result<Certificate, UnreadableCertificate> {
     let (rest, certificate) = X509Certificate::from_der(der).map_err(|_| UnreadableCertificate)?;
@@ -18,7 +41,7 @@ pub(super) fn parse(der: &[u8]) -> Result<Certificate, UnreadableCertificate> {
     let alternatives = alternative.map_or(&[][..], |extension| &extension.value.general_names);
     let mut common_names = certificate.subject().iter_common_name();
     let common_name = match (common_names.next(), common_names.next()) {
-        (Some(only), None) => only.as_str().ok(),
+        (Some(only), None) => attribute_text(only),
         _ => None,
     };
     let dns_names = alternatives.iter().filter_map(|name| match name {
@@ -35,11 +58,9 @@ pub(super) fn parse(der: &[u8]) -> Result<Certificate, UnreadableCertificate> {
     });
     let subject = certificate.subject();
     Ok(Certificate {
-        organization: SubjectAttribute::new(subject.iter_organization().map(|value| value.as_str().ok())),
-        organizational_unit: SubjectAttribute::new(
-            subject.iter_organizational_unit().map(|value| value.as_str().ok()),
-        ),
-        ..Certificate::new(common_name, dns_names, emails, uris)
+        organization: subject_attribute(subject.iter_organization()),
+        organizational_unit: subject_attribute(subject.iter_organizational_unit()),
+        ..Certificate::new(common_name.as_deref(), dns_names, emails, uris)
     })
 }
 
@@ -86,6 +107,24 @@ mod tests {
         let bare = parse(&certificate(&[], vec![])).expect("a certificate");
         let organization = SubjectAttribute::Value("Rookery".into());
         assert_eq!(bare, Certificate { organization, ..Certificate::default() });
+    }
+
+    #[test]
+    fn names_in_older_encodings() {
+        for (value, name) in [
+            (DnValue::TeletexString("pump_7".try_into().expect("ASCII")), "pump_7"),
+            (DnValue::BmpString("Dörte".try_into().expect("UCS-2")), "Dörte"),
+            (DnValue::UniversalString("Dörte".try_into().expect("UCS-4")), "Dörte"),
+        ] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, value.clone());
+            params.distinguished_name.push(DnType::OrganizationName, value);
+            let certificate =
+                params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
+            let found = parse(certificate.der()).expect("a certificate");
+            assert_eq!(found.common_name.as_deref(), Some(name));
+            assert_eq!(found.organization, SubjectAttribute::Value(name.into()));
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod tickets;
 mod transport;
 
 pub use acceptor::{Acceptor, Loaded};
+pub use client_certificate::attribute_text;
 pub use files::{RECORD_BYTES, TlsFileError, TlsFiles};
 pub(super) use handshake::{Step, Stepped};
 pub use handshake_log::{HandshakeFailure, HandshakeLog};

@@ -139,7 +139,8 @@ impl TlsTransport {
             self.requested_tenant.get_or_init(|| tenant);
         }
         let chain = session.client_chain();
-        let Some(Ok(names)) = chain.first().map(|leaf| client_certificate::parse(leaf)) else { return };
+        let Some(leaf) = chain.first() else { return };
+        let names = client_certificate::parse(leaf).unwrap_or_else(|_| Certificate::unreadable());
         // A ticket carries the certificate of its full handshake, which the device may have replaced since.
         if !session.is_resumed()
             && let Some(acceptor) = &self.tcp.entrance.acceptor

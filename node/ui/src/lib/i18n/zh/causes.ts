@@ -73,6 +73,8 @@ export const causes = {
   'token has expired': '令牌已过期',
   'token was issued before an earlier tenant of this name was removed; get a new token':
     '令牌签发于同名旧租户被删除之前；请获取新令牌',
+  'the certificate has no usable name: reissue it, or see auth.certificate_name':
+    '证书中没有可用的名称：请重新签发，或参见 auth.certificate_name',
   'token is not valid yet': '令牌尚未生效',
   'token has no expiry': '令牌缺少过期时间',
   'token has a non-numeric time claim': '令牌的时间声明不是数字',
