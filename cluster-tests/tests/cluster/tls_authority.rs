@@ -35,6 +35,7 @@ fn issued_and_renewed_certificates_pass_strict_verification() {
         ] {
             run(dir, &format!("openssl verify -x509_strict -CAfile ca.pem -purpose {check}"), 0);
         }
+        run(dir, "openssl verify -crl_check -CAfile ca.pem -CRLfile crl.pem pump-7.pem", 0);
         run(dir, "openssl verify -CAfile ca.pem -purpose sslserver pump-7.pem", 2);
         assert!(run(dir, "rookery tls ls", 0).contains("O=acme, CN=pump-7"));
         serials.push(run(dir, "openssl x509 -noout -serial -in server.pem", 0));

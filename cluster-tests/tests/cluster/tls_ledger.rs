@@ -187,7 +187,6 @@ fn a_directory_without_a_ledger_is_adopted_with_its_openssl_crl() {
     assert_eq!(ca.read("crl.pem"), by_openssl, "only revoke and crl take over the file");
 
     let other = Ca::new();
-    other.tls("crl", 0);
     ca.write("crl.pem", &format!("{by_openssl}{}", other.read("crl.pem")));
     assert!(ca.tls("revoke stolen", 0).contains("predates the ledger"));
     assert!(ca.read("crl.pem").ends_with(&other.read("crl.pem")));

@@ -84,7 +84,7 @@ pub struct RotateArgs {
 pub enum TlsCommand {
     /// Create a private CA, and a certificate that all nodes share.
     ///
-    /// Writes ca.pem, ca.key, server.pem and server.key. With --rsa, the CA has an RSA key, and server-rsa.pem and
+    /// Writes ca.pem, ca.key, crl.pem, server.pem and server.key. With --rsa, the CA has an RSA key, and server-rsa.pem and
     /// server-rsa.key are issued as well.
     #[command(after_long_help = "Example:\n  rookery tls init mqtt.example.org n1 n2 n3")]
     Init {
@@ -140,7 +140,7 @@ pub enum TlsCommand {
     },
     /// Revoke all certificates of a device, and write the revocation list crl.pem.
     ///
-    /// Install crl.pem as crl_file on every node, and then close established connections with `rookery clients kick`.
+    /// Install crl.pem as crl_file on every node. The nodes then disconnect the device.
     #[command(after_long_help = "Example:\n  rookery tls revoke sensor-1")]
     Revoke(RevokeArgs),
     /// Create or refresh the certificate revocation list (CRL), crl.pem.

@@ -42,6 +42,8 @@ pub fn init(
     for (name, rsa, params) in servers {
         paths.push(issue_server(&mut directory, &authority, name, params, rsa)?);
     }
+    directory.scan()?;
+    revocation::write(&mut directory, [&authority], None)?;
     out::say("give ca.pem to clients, and keep ca.key off the nodes");
     listing::written(&directory, &paths)
 }

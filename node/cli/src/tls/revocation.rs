@@ -89,9 +89,7 @@ pub fn revoke(args: &RevokeArgs) -> Result<Vec<CertificateFile>, Failure> {
     publish(&mut directory, signers.all(), None)?;
     warn_about_gaps(&directory, &records);
     warn_about_partial_revocations(&directory);
-    out::say(
-        "established connections stay open: once the nodes have the CRL, run `rookery clients kick --user USER`",
-    );
+    out::say("a node refuses and disconnects these clients only once its listener's crl_file has this list");
     Ok(records.iter().map(|record| listing::recorded(&directory, record)).collect())
 }
 
@@ -213,8 +211,31 @@ pub fn warn_about_partial_revocations(directory: &Directory) {
     }
 }
 
-/// Commits the ledger, and writes a fresh CRL of each authority. The directory must have been scanned.
+/// As [`write`], and says what to do with the file.
 pub fn publish<'a>(
+    directory: &mut Directory,
+    authorities: impl IntoIterator<Item = &'a Authority>,
+    validity: Option<Duration>,
+) -> Result<CrlFile, Failure> {
+    let is_first = directory.ledger.crl_validity().is_none();
+    let written = write(directory, authorities, validity)?;
+    if is_first {
+        for source in &directory.found.crl_files {
+            let source = out::escaped(&files::shown(source));
+            out::say(&format!("imported {source}: from now on, install only CRLs that `rookery tls` writes"));
+        }
+        if directory.found.crl_files.is_empty() {
+            out::say(
+                "if the nodes already use a CRL of this CA, copy it here as old.crl and run `rookery tls crl` first",
+            );
+        }
+    }
+    out::say(&format!("install {} as crl_file on every node", written.file));
+    Ok(written)
+}
+
+/// Commits the ledger, and writes a fresh CRL of each authority. The directory must have been scanned.
+pub fn write<'a>(
     directory: &mut Directory,
     authorities: impl IntoIterator<Item = &'a Authority>,
     validity: Option<Duration>,
@@ -245,18 +266,6 @@ pub fn publish<'a>(
     files::replace(&path, &text, PUBLIC)?;
 
     let file = files::shown(&path);
-    if configured.is_none() {
-        for source in &directory.found.crl_files {
-            let source = out::escaped(&files::shown(source));
-            out::say(&format!("imported {source}: from now on, install only CRLs that `rookery tls` writes"));
-        }
-        if directory.found.crl_files.is_empty() {
-            out::say(
-                "if the nodes already use a CRL of this CA, copy it here as old.crl and run `rookery tls crl` first",
-            );
-        }
-    }
-    out::say(&format!("install {file} as crl_file on every node"));
     Ok(CrlFile { file, expires_at_s: now_s().saturating_add_unsigned(validity.as_secs()), revoked })
 }
 
