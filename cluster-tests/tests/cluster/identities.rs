@@ -132,11 +132,24 @@ fn certificates() {
 
 /// Starts an authentication service that counts its requests.
 pub fn service(asked: Arc<AtomicUsize>) -> SocketAddr {
+    service_with(asked, |question| match (question["username"].as_str(), question["password"].as_str()) {
+        (Some("ann"), Some("right")) => json!({ "result": "allow" }),
+        (Some("bob"), _) => json!({ "result": "allow", "username": "robert", "expires_in_s": 5 }),
+        (Some("eve"), _) => json!({ "result": "ignore" }),
+        _ => json!({ "result": "deny" }),
+    })
+}
+
+/// As [`service`], with the responses of `decide`.
+pub fn service_with(
+    asked: Arc<AtomicUsize>,
+    decide: impl Fn(&Value) -> Value + Clone + Send + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let asked = asked.clone();
+            let (asked, decide) = (asked.clone(), decide.clone());
             std::thread::spawn(move || {
                 let mut reader = BufReader::new(stream.try_clone().expect("a socket"));
                 loop {
@@ -158,15 +171,7 @@ pub fn service(asked: Arc<AtomicUsize>) -> SocketAddr {
                     reader.read_exact(&mut body).expect("a body");
                     asked.fetch_add(1, Ordering::Relaxed);
                     let question: Value = serde_json::from_slice(&body).expect("JSON");
-                    let answer = match (question["username"].as_str(), question["password"].as_str()) {
-                        (Some("ann"), Some("right")) => json!({ "result": "allow" }),
-                        (Some("bob"), _) => {
-                            json!({ "result": "allow", "username": "robert", "expires_in_s": 5 })
-                        }
-                        (Some("eve"), _) => json!({ "result": "ignore" }),
-                        _ => json!({ "result": "deny" }),
-                    }
-                    .to_string();
+                    let answer = decide(&question).to_string();
                     let head = format!(
                         "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
                         answer.len()

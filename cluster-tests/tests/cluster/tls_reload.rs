@@ -113,6 +113,5 @@ fn a_certificate_is_revoked_under_a_thousand_connections() {
         lines.any(|line| line.contains("Revoked") && line.contains("127.0.0.1")).then_some(())
     });
     check(&mut clients, "after another was revoked");
-    connected_before.ping().expect("the client stays connected");
-    assert_eq!(cluster.metric(1, "rookery_connections"), LIVE as f64 + 1.0);
+    connected_before.ending(SOON).expect("the revoked client is disconnected");
 }

@@ -22,19 +22,19 @@ section! {
         /// File with the HMAC secret (HS256, HS384, HS512), at least 32 bytes. Whitespace around a text secret is
         /// ignored. Setting one of secret_file, secret, public_key_file, jwks_file or jwks_url enables JWT
         /// authentication.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         secret_file: Option<PathBuf> = None;
         /// The HMAC secret itself, intended for the environment variable ROOKERY__AUTH__JWT__SECRET.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         secret: Option<Password> = None;
         /// PEM file with the public key that verifies tokens: RSA, EC (P-256, P-384) or Ed25519.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         public_key_file: Option<PathBuf> = None;
         /// JWKS file with the public keys that verify tokens. It is reloaded periodically.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         jwks_file: Option<PathBuf> = None;
         /// URL of the JWKS.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         jwks_url: Option<Url> = None;
         /// PEM file with the CA certificates for jwks_url. Empty: the system trust store.
         #[applies(NewConnections)]

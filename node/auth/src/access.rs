@@ -6,7 +6,15 @@ use mqtt::{ReasonCode, Tenant};
 use parking_lot::Mutex;
 
 use super::guesses::{FailureHistory, Guess, LoginFailures, LoginSource, LoginThrottle};
-use super::{Banned, Chain, Exchange, Failure, Judge, Login, Mechanism, NONCE_BYTES, Nonce};
+use super::{
+    Authenticator, Banned, Basis, Chain, Exchange, Failure, Judge, Login, Mechanism, NONCE_BYTES, Nonce,
+    Principal, Verdict,
+};
+
+const METHOD_REMOVED: Failure =
+    Failure::new(ReasonCode::NotAuthorized, "the authentication method was removed");
+const KEY_REMOVED: Failure =
+    Failure::new(ReasonCode::NotAuthorized, "the token's key or the SCRAM user was changed or removed");
 
 /// What happens to a publish, or to a 3.x subscription, that is not allowed, if the protocol has no way to
 /// tell the client.
@@ -57,6 +65,7 @@ pub struct Access {
     client_ids: ClientIds,
     guesses: Mutex<LoginFailures>,
     ban_s: u32,
+    revalidation_interval_s: u32,
 }
 
 impl Access {
@@ -105,6 +114,53 @@ impl Access {
     #[must_use]
     pub fn with_throttle(self, patience: LoginThrottle) -> Self {
         Self { guesses: Mutex::new(LoginFailures::new(patience)), ban_s: patience.ban_s, ..self }
+    }
+
+    /// Sets how often backends are asked about connected clients. 0: never.
+    #[must_use]
+    pub fn with_revalidation(self, revalidation_interval_s: u32) -> Self {
+        Self { revalidation_interval_s, ..self }
+    }
+
+    /// How often [`Self::revalidate`] is due for each client. `None`: never.
+    pub fn revalidation_interval_s(&self) -> Option<u32> {
+        Some(self.revalidation_interval_s).filter(|seconds| *seconds > 0 && self.chain.has_remote())
+    }
+
+    /// The principal for a connection, with the login if [`Self::revalidate`] will need it.
+    pub fn bind(&self, mut principal: Arc<Principal>, login: &Login) -> Arc<Principal> {
+        let is_remote = self.chain.find(principal.method).is_some_and(Authenticator::is_remote);
+        if is_remote && self.revalidation_interval_s > 0 {
+            // Others' failures at its address must not count against a client that is connected.
+            let login = Login { failure_history: FailureHistory::default(), ..login.clone() };
+            Arc::make_mut(&mut principal).basis = Basis::Login(Arc::new(login));
+        }
+        principal
+    }
+
+    /// Why a connection's principal is no longer valid, as far as this node can tell by itself.
+    pub fn withdrawal(&self, principal: &Principal) -> Option<Failure> {
+        let key = if let Basis::Key(key) = principal.basis { Some(key) } else { None };
+        let has_key = if let Some(authenticator) = self.chain.find(principal.method) {
+            key.is_none_or(|key| authenticator.has_key(key))
+        } else if let Some(mechanism) = self.mechanisms.iter().find(|it| it.name() == principal.method) {
+            key.is_none_or(|key| mechanism.has_key(&principal.name, key))
+        } else {
+            return Some(METHOD_REMOVED);
+        };
+        (!has_key).then_some(KEY_REMOVED)
+    }
+
+    /// Asks the backend that has accepted a connection's principal again. `ended` gets the reason to close the
+    /// connection, if there is one.
+    pub fn revalidate(&self, principal: &Principal, ended: impl FnOnce(Option<Failure>) + Send + 'static) {
+        let (Basis::Login(login), Some(backend)) = (&principal.basis, self.chain.find(principal.method))
+        else {
+            return ended(None);
+        };
+        let (principal, asked) = (principal.clone(), login.clone());
+        backend
+            .judge(login, Box::new(move |verdict: Verdict| ended(principal.contradiction(&asked, &verdict))));
     }
 
     /// Takes over the failed log-ins that `before` has counted.

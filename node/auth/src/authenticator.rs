@@ -7,7 +7,9 @@ use std::sync::Arc;
 use mqtt::Tenant;
 use zeroize::Zeroizing;
 
-use super::{Certificate, Claim, CredentialRevision, Failure, FailureHistory, Rules, SubscriptionTemplate};
+use super::{
+    Basis, Certificate, Claim, CredentialRevision, Failure, FailureHistory, Rules, SubscriptionTemplate,
+};
 use crate::{Actions, Effect, Rule, TopicPattern};
 
 /// A client's password. It is never printed, and is wiped when dropped.
@@ -32,7 +34,7 @@ impl fmt::Debug for Password {
 }
 
 /// What a client says in CONNECT, and what is known about its connection.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     /// Empty: the broker assigns one.
     pub client_id: Arc<str>,
@@ -86,6 +88,7 @@ pub struct Principal {
     pub tenant: Option<Tenant>,
     /// Of the credential that it has proved, if the cluster stores that.
     pub revision: Option<CredentialRevision>,
+    pub basis: Basis,
 }
 
 impl Principal {
@@ -123,6 +126,16 @@ pub trait Authenticator: Send + Sync + 'static {
     /// verdict, the connection times out.
     fn judge(&self, login: &Arc<Login>, judge: Judge);
 
+    /// Whether it still has the [key](Basis::Key) by which it has accepted a client.
+    fn has_key(&self, _key: CredentialRevision) -> bool {
+        true
+    }
+
+    /// Whether another server decides, which does not report when it changes its mind.
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     /// Its counters since the node started.
     fn metrics(&self) -> Vec<(Count, u64)> {
         Vec::new()
@@ -137,6 +150,14 @@ impl<A: Authenticator> Authenticator for Arc<A> {
 
     fn judge(&self, login: &Arc<Login>, judge: Judge) {
         (**self).judge(login, judge);
+    }
+
+    fn has_key(&self, key: CredentialRevision) -> bool {
+        (**self).has_key(key)
+    }
+
+    fn is_remote(&self) -> bool {
+        (**self).is_remote()
     }
 
     fn metrics(&self) -> Vec<(Count, u64)> {

@@ -25,6 +25,10 @@ impl Chain {
             .find(|authenticator| authenticator.name() == method)
     }
 
+    pub(crate) fn has_remote(&self) -> bool {
+        self.0.iter().any(|authenticator| authenticator.is_remote())
+    }
+
     /// Asks the authenticators in order; [`Verdict::Pass`]: none of them decides.
     pub fn judge(&self, login: Arc<Login>, judge: Judge) {
         self.clone().ask(0, login, judge);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mqtt::{ReasonCode, Tenant};
 
-use super::Principal;
+use super::{CredentialRevision, Principal};
 
 /// Bytes of randomness that an exchange begins with.
 pub const NONCE_BYTES: usize = 18;
@@ -20,6 +20,11 @@ pub trait Mechanism: Send + Sync + 'static {
 
     /// Whether clients can choose it now.
     fn is_offered(&self) -> bool {
+        true
+    }
+
+    /// Whether the user with this global name still has the [key](crate::Basis::Key) by which it was accepted.
+    fn has_key(&self, _user: &str, _key: CredentialRevision) -> bool {
         true
     }
 

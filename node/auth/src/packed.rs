@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::PackedRule;
-use crate::{Claim, Principal, Rules, SubscriptionTemplate};
+use crate::{Basis, Claim, Principal, Rules, SubscriptionTemplate};
 
 /// A change needs a new cache kind in each backend; see [`crate::CacheContext::derive`]. The name of the tenant, if any,
 /// follows it. Older releases would ignore that, but never share a cache that has tenants.
@@ -34,6 +34,7 @@ impl Principal {
             claims,
             tenant,
             revision: _,
+            basis: _,
             issued_at_ms: _,
         } = self;
         let packed = PackedPrincipal {
@@ -64,6 +65,7 @@ impl Principal {
             claims: packed.claims.into(),
             tenant,
             revision: None,
+            basis: Basis::None,
             issued_at_ms: None,
         })
     }
@@ -93,6 +95,7 @@ mod tests {
                 common_name: Some("dev-7".into()),
                 expires_at_ms: Some(5),
                 revision: None,
+                basis: Basis::None,
                 issued_at_ms: None,
                 rules: read_acl(&acl).unwrap(),
                 device: Some("phone".into()),

@@ -12,7 +12,7 @@ use super::{PasswordHash, User};
 pub struct CredentialRevision([u8; 8]);
 
 impl CredentialRevision {
-    pub(crate) fn of(stored: &[u8]) -> Self {
+    pub fn of(stored: &[u8]) -> Self {
         Self(*digest(&SHA256, stored).as_ref().first_chunk().expect("a digest has 32 bytes"))
     }
 

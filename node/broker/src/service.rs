@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use accounting::MemoryAccount;
-use auth::Access;
+use auth::{Access, Failure};
 use cluster::peer::forward::{Delivering, Sink, ToGroup};
 use mqtt::{Ack, Connect, Publication, QoS, ReasonCode};
 use serde_json::json;
@@ -40,7 +40,7 @@ impl Front {
         self.authentication.access()
     }
 
-    /// Changes how clients are authenticated. Connected clients stay.
+    /// Changes how clients are authenticated. Connected clients stay until the caller checks their [`Service::withdrawal`].
     pub fn set_access(&self, access: Access) {
         self.authentication.set_access(access);
     }
@@ -107,6 +107,10 @@ impl Service for Front {
 
     fn authenticate(&self, conn: &Arc<Conn>, step: AuthStep<'_>) {
         self.authentication.step(conn, step);
+    }
+
+    fn withdrawal(&self, conn: &Conn) -> Option<Failure> {
+        self.authentication.withdrawal(conn)
     }
 
     fn admits_address(&self, address: IpAddr) -> bool {

@@ -123,8 +123,7 @@ pub(super) async fn access(
             }
             AuthMethod::Jwt => {
                 let jwt = &config.auth_jwt;
-                // `Jwt` reads changes of a JWKS by itself.
-                let files = [&jwt.secret_file, &jwt.public_key_file, &jwt.ca_file];
+                let files = [&jwt.secret_file, &jwt.public_key_file, &jwt.jwks_file, &jwt.ca_file];
                 let clients = &config.clients;
                 let notice = clients.replaced_topic.iter().chain([&clients.replaced_payload]);
                 let kept = clients.subscriptions.iter().flat_map(SubscriptionTemplate::claims);
@@ -166,6 +165,7 @@ pub(super) async fn access(
     let access = Access::new(auth.required)
         .with(Scram::new(users, Decoys::new(secret)))
         .with_authenticators(Chain::new(chain))
+        .with_revalidation(auth.revalidate_interval_s)
         .with_denied(auth.denied)
         .with_drop_denied_wills(auth.drop_denied_wills)
         .with_client_ids(auth.client_ids)

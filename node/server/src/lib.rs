@@ -35,6 +35,7 @@ mod recover;
 mod reload;
 mod reserve;
 mod restore;
+mod revalidation;
 mod service_manager;
 mod steady_clock;
 mod survey;

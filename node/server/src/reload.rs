@@ -18,6 +18,7 @@ use super::error::StartError;
 use super::listeners::offered;
 use super::node::{Node, session_limits};
 use crate::logging;
+use crate::revalidation::close_withdrawn;
 
 /// How often to check whether certificates have been renewed.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -120,6 +121,9 @@ async fn try_reload(node: &Node) -> Result<Reload, ReloadError> {
     {
         warn!(%error, "cannot apply log.level");
     }
+    if let Some(member) = node.member() {
+        close_withdrawn(&member.broker).await;
+    }
     Ok(reload)
 }
 
@@ -150,7 +154,12 @@ async fn renew_certificates(node: &Node) {
         let (reading, reported) = (acceptor.clone(), acceptor.failure());
         match env::blocking(move || reading.is_outdated().then(|| reading.reload())).await {
             None => {}
-            Some(Ok(())) => renewed(acceptor),
+            Some(Ok(())) => {
+                if let Some(member) = node.member() {
+                    close_withdrawn(&member.broker).await;
+                }
+                renewed(acceptor);
+            }
             Some(Err(error)) if reported.as_ref() == Some(&error) => {}
             Some(Err(error)) => error!(%error, "cannot reload certificates; keeping the previous ones"),
         }
@@ -161,7 +170,7 @@ fn renewed(acceptor: &Acceptor) {
     info!("{}: certificates reloaded", acceptor.section());
 }
 
-/// Reloads at every SIGHUP, and renews changed certificates, until the node has stopped. Connections stay.
+/// Reloads at every SIGHUP, and renews changed certificates, until the node has stopped.
 pub(super) async fn run(node: Arc<Node>, mut hangups: Signal) {
     let mut stopping = node.lifecycle().stopping();
     let mut stopped = pin!(async move { drop(stopping.wait_for(|stop| *stop).await) });

@@ -283,6 +283,11 @@ impl Conn {
         self.transport.certificate()
     }
 
+    /// See [`Transport::is_trusted`].
+    pub fn is_trusted(&self) -> bool {
+        self.transport.is_trusted()
+    }
+
     /// The client's address, for logs and display.
     pub fn peer(&self) -> String {
         self.transport.peer()

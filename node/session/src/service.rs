@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
 
 use accounting::MemoryAccount;
+use auth::Failure;
 use mqtt::{Ack, Connect, Publication, QoS, ReasonCode, UserProperties, Version};
 use state::{DeliveryStep, Incarnation, QueueSeq, StoredOptions};
 
@@ -130,6 +131,11 @@ pub trait Service: Send + Sync + 'static {
     /// client. A refused connection is closed without an answer, and nothing else is called for it.
     fn admits_address(&self, _address: IpAddr) -> bool {
         true
+    }
+
+    /// Why this node's configuration no longer accepts the credentials of a client that has authenticated.
+    fn withdrawal(&self, _conn: &Conn) -> Option<Failure> {
+        None
     }
 
     /// Whether this node is draining: it disconnects its clients and accepts no new ones.

@@ -124,6 +124,12 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// Whether the listener's current CAs and revocation lists accept the client. The first call after a reload may
+    /// verify its certificates again.
+    fn is_trusted(&self) -> bool {
+        true
+    }
+
     /// Whether the HTTP API has authenticated the client as an [observer](auth::Principal::observer).
     fn is_observer(&self) -> bool {
         false

@@ -356,7 +356,7 @@ fn config_show_prints_values_and_their_origins() {
     }));
     is_there(serde_json::json!({
         "key": "auth.jwt.secret", "value": null, "secret": true,
-        "origin": "environment variable ROOKERY__AUTH__JWT__SECRET", "applies": "new_connections"
+        "origin": "environment variable ROOKERY__AUTH__JWT__SECRET", "applies": "reload"
     }));
     is_there(serde_json::json!({
         "key": "auth.allow_anonymous", "value": false, "secret": false, "origin": "default", "applies": "reload"

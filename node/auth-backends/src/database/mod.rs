@@ -216,6 +216,10 @@ impl Authenticator for DatabaseAuthenticator {
         NAME
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn metrics(&self) -> Vec<(Count, u64)> {
         let Counts { requests, failures, cached, joined, busy } = self.0.dispatcher.counts();
         vec![

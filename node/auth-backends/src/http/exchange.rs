@@ -185,8 +185,7 @@ pub fn verdict(
         subscriptions,
         claims,
         tenant,
-        revision: None,
-        issued_at_ms: None,
+        ..Principal::default()
     })))
 }
 

@@ -123,6 +123,10 @@ impl Authenticator for HttpCallback {
         NAME
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     fn metrics(&self) -> Vec<(Count, u64)> {
         let Counts { requests, failures, cached, joined, busy } = self.counts();
         vec![

@@ -188,7 +188,7 @@ impl Expected {
             subscriptions,
             claims,
             tenant,
-            revision: None,
+            ..Principal::default()
         })
     }
 

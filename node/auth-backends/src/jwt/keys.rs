@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use auth::CredentialRevision;
 use aws_lc_rs::rsa::PublicEncryptingKey;
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, ParsedPublicKey, RSA_PKCS1_2048_8192_SHA256,
@@ -54,6 +55,8 @@ pub struct Key {
     id: Option<Box<str>>,
     algorithms: Box<[Algorithm]>,
     material: DecodingKey,
+    /// Of `material`: a `kid` may be reused.
+    digest: CredentialRevision,
 }
 
 impl fmt::Debug for Key {
@@ -63,6 +66,18 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
+    fn new(id: Option<Box<str>>, algorithms: Box<[Algorithm]>, material: DecodingKey) -> Self {
+        let digest = match material.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, .. } => CredentialRevision::of(n),
+            DecodingKeyKind::SecretOrDer(bytes) => CredentialRevision::of(bytes),
+        };
+        Self { id, algorithms, material, digest }
+    }
+
+    pub fn digest(&self) -> CredentialRevision {
+        self.digest
+    }
+
     /// A secret, for the algorithms that it is long enough for.
     ///
     /// # Errors
@@ -78,7 +93,7 @@ impl Key {
                 secret.len()
             ));
         };
-        Ok(Self { id: None, algorithms, material })
+        Ok(Self::new(None, algorithms, material))
     }
 
     /// The public key in a PEM file.
@@ -125,7 +140,7 @@ impl Key {
         } else {
             return None;
         };
-        Some(Self { id: None, algorithms: algorithms.into(), material })
+        Some(Self::new(None, algorithms.into(), material))
     }
 
     /// A key of a JWKS; `None` if it cannot verify tokens. Secrets are refused, since a JWKS is public.
@@ -169,7 +184,7 @@ impl Key {
                 ParsedPublicKey::new(curve, point).is_ok()
             }
         };
-        sound.then(|| Self { id: key_id.as_deref().map(Into::into), algorithms, material })
+        sound.then(|| Self::new(key_id.as_deref().map(Into::into), algorithms, material))
     }
 
     /// The algorithms that it can be used with.

@@ -12,7 +12,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Authenticator, BadSetting, Count, Failure, Judge, Login, Verdict, read_file, read_secret};
+use auth::{
+    Authenticator, BadSetting, Basis, Count, CredentialRevision, Failure, Judge, Login, Principal, Verdict,
+    read_file, read_secret,
+};
 use tokio::runtime::Handle;
 
 pub use claims::Requirement;
@@ -163,6 +166,13 @@ impl Authenticator for Jwt {
         NAME
     }
 
+    /// A JWKS that has not been fetched yet may have any key.
+    fn has_key(&self, digest: CredentialRevision) -> bool {
+        let (ended, failed) = self.refreshes();
+        let known = self.shared.keys.known();
+        known.keys().iter().any(|key| key.digest() == digest) || known.keys().is_empty() && ended <= failed
+    }
+
     fn metrics(&self) -> Vec<(Count, u64)> {
         let (ended, failed) = self.refreshes();
         vec![(Count::KeyRefreshes, ended), (Count::KeyFailures, failed)]
@@ -215,7 +225,12 @@ impl Shared {
                     .claims()
                     .and_then(|claims| self.rules.expected.judge(&claims, login, env::wall_ms(), NAME));
                 match principal {
-                    Ok(principal) => return Verdict::Allow(Arc::new(principal)),
+                    Ok(principal) => {
+                        return Verdict::Allow(Arc::new(Principal {
+                            basis: Basis::Key(key.digest()),
+                            ..principal
+                        }));
+                    }
                     Err(failure) => failure,
                 }
             }

@@ -9,7 +9,9 @@ use mqtt::{ReasonCode, Tenant};
 use super::message::{ClientFinal, ClientFirst, MALFORMED};
 use super::{Decoys, Verifier};
 use crate::username::{AMBIGUOUS, local_name, stored_name};
-use crate::{CredentialRevision, Exchange, Failure, Outcome, Principal, Reply, Users, prepare_username};
+use crate::{
+    Basis, CredentialRevision, Exchange, Failure, Outcome, Principal, Reply, Users, prepare_username,
+};
 
 /// An unknown user and a wrong password get the same answer, so that neither is revealed.
 const WRONG: Failure = Failure::new(ReasonCode::NotAuthorized, "invalid username or password");
@@ -125,8 +127,13 @@ impl AwaitFinal {
         }
         let signature = BASE64.encode(verifier.sign(auth_message.as_bytes()));
         // The verifier is as old as the challenge, and the client decides how old that is.
-        let revision = self.users.is_replicated(name).then(|| CredentialRevision::of_verifier(verifier));
-        let principal = Principal::of_user(name, super::NAME, self.assigns_tenant, revision);
+        let (key, is_replicated) =
+            (CredentialRevision::of_verifier(verifier), self.users.is_replicated(name));
+        let mut principal =
+            Principal::of_user(name, super::NAME, self.assigns_tenant, is_replicated.then_some(key));
+        if !is_replicated {
+            Arc::make_mut(&mut principal).basis = Basis::Key(key);
+        }
         Ok(Outcome::success(format!("v={signature}").into_bytes(), principal))
     }
 }

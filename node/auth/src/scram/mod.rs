@@ -21,7 +21,7 @@ pub use verifier::{
     BadVerifier, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN, SALT_BYTES, Verifier, iterations_of,
 };
 
-use super::{Exchange, Mechanism, Nonce, Users};
+use super::{CredentialRevision, Exchange, Mechanism, Nonce, Users};
 use exchange::AwaitFirst;
 
 /// The Authentication Method.
@@ -51,6 +51,10 @@ impl Mechanism for Scram {
 
     fn is_offered(&self) -> bool {
         !self.users.is_empty()
+    }
+
+    fn has_key(&self, user: &str, key: CredentialRevision) -> bool {
+        self.users.find(user).is_some_and(|verifier| CredentialRevision::of_verifier(&verifier) == key)
     }
 
     fn begin(&self, nonce: Nonce, tenant: Option<&Tenant>) -> Box<dyn Exchange> {

@@ -26,6 +26,8 @@ const NAMELESS: Failure = Failure::new(
     ReasonCode::NotAuthorized,
     "the certificate has no usable name: reissue it, or see auth.certificate_name",
 );
+const UNTRUSTED: Failure =
+    Failure::new(ReasonCode::NotAuthorized, "the listener no longer accepts the client's certificate");
 const EXPIRED: Failure = Failure::new(ReasonCode::NotAuthorized, "the authorization has expired");
 const NOT_ITS_ID: Failure =
     Failure::new(ReasonCode::ClientIdentifierNotValid, "client ID is not allowed for this user");
@@ -66,10 +68,18 @@ impl Authentication {
         self.access.load_full()
     }
 
-    /// Changes how clients are authenticated. Connected clients stay.
+    /// Changes how clients are authenticated.
     pub fn set_access(&self, access: Access) {
         access.take_over_failures(&self.access.load());
         self.access.store(Arc::new(access));
+    }
+
+    /// See [`session::Service::withdrawal`].
+    pub fn withdrawal(&self, conn: &Conn) -> Option<Failure> {
+        if !conn.is_trusted() {
+            return Some(UNTRUSTED);
+        }
+        self.access.load().withdrawal(conn.principal().filter(|_| !conn.is_observer())?)
     }
 
     pub fn log_in(self: &Arc<Self>, conn: &Arc<Conn>, connect: &Connect<'_>) -> LogIn {
@@ -224,7 +234,7 @@ impl Authentication {
         let failure = match verdict {
             Verdict::Allow(principal) => match remaining_ms(&principal) {
                 Some(0) => EXPIRED,
-                valid_for_ms => return success(Some(principal), valid_for_ms),
+                valid_for_ms => return success(Some(access.bind(principal, login)), valid_for_ms),
             },
             Verdict::Pass => match self.anonymous_refusal(access, login) {
                 Some(failure) => failure,
@@ -373,7 +383,9 @@ impl Authentication {
         if user.is_none() && conn.has_requested_tenant() && self.acl.policy().asks_clients() {
             return Some(NOT_PROVED);
         }
-        if let Some(failure) = self.tenant_refusal(conn, request.client_id, user) {
+        if let Some(failure) =
+            self.withdrawal(conn).or_else(|| self.tenant_refusal(conn, request.client_id, user))
+        {
             return Some(failure);
         }
         // A watch leaves nothing behind, and neither resumes nor ends a consumer's session.

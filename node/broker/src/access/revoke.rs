@@ -87,7 +87,7 @@ impl Acl {
         } else if self.is_banned(conn, client_id, principal.map(|principal| &*principal.name)) {
             Some(Reason::new(ReasonCode::Banned, BANNED))
         } else {
-            None
+            conn.context().service.withdrawal(conn).map(|failure| Reason::new(failure.reason, failure.what))
         }
     }
 

@@ -24,7 +24,7 @@ section! {
         required: bool = false;
         /// Users file for MQTT 5.0 enhanced authentication with SCRAM-SHA-256: one line of `rookery users
         /// scram` output per user. Each node reads its own copy. Empty: no file is used.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         scram_users_file: Option<PathBuf> = None;
         /// Iteration count of stored SCRAM-SHA-256 verifiers. Higher values slow down offline password
         /// guessing, but also every SCRAM login. Applies to newly set passwords; weaker verifiers are
@@ -35,8 +35,13 @@ section! {
         /// certificate verified by the listener's ca_file. users: built-in users (`rookery users add`). jwt:
         /// a JSON Web Token, see [auth.jwt]. http: an external HTTP service, see [auth.http]. database: a
         /// username and password in PostgreSQL, MySQL or Redis, see [auth.database].
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         chain: Vec<AuthMethod> = vec![AuthMethod::Certificate, AuthMethod::Users];
+        /// How often the HTTP callback or the database is asked again about each connected client, in seconds. A client
+        /// that it no longer accepts, or whose ACL has changed, is disconnected; an outage disconnects nobody. 0: never,
+        /// for one-time passwords.
+        #[applies(Reload)]
+        revalidate_interval_s: u32 = 3_600, range(0..=86_400);
         /// Share cached logins with the other nodes, in memory only, so that clients that fail over need no password
         /// hash or database query. For the HTTP callback, also set auth.http.share_cache. false: this node neither
         /// sends nor receives them.

@@ -110,15 +110,15 @@ section! {
         rsa_key_file: Option<PathBuf> = None;
         /// PEM CA bundle for verifying client certificates (mutual TLS). When set, a certificate is
         /// requested, and clients with an invalid one are rejected. Empty: none is requested.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         ca_file: Option<PathBuf> = None;
         /// PEM file with a certificate revocation list (CRL) from every CA that signs client certificates,
         /// including intermediates. Requires ca_file. A client is rejected if any certificate in its chain is
         /// revoked, or its CRL is missing or expired. Reloaded like cert_file. Empty: no revocation checks.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         crl_file: Option<PathBuf> = None;
         /// Reject clients without a certificate. Requires ca_file.
-        #[applies(NewConnections)]
+        #[applies(Reload)]
         require_client_cert: bool = false;
         /// Resume TLS sessions even though ca_file is set. The client certificate is still verified on every
         /// connection, but the client proves possession of its private key only every 12 hours. Listeners

@@ -139,6 +139,10 @@ impl Transport for ProxiedTransport {
         self.forwarded.get().copied().or_else(proxied).or_else(|| self.below.address())
     }
 
+    fn is_trusted(&self) -> bool {
+        self.below.is_trusted()
+    }
+
     /// A certificate that this node has verified takes precedence over one that the proxy has.
     fn certificate(&self) -> Option<Arc<Certificate>> {
         let verified_here = self.below.certificate();

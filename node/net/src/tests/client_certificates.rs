@@ -239,20 +239,19 @@ fn cas_that_share_a_name_each_use_their_own_list() {
 }
 
 #[test]
-fn a_reloaded_list_applies_to_new_connections_only() {
+fn a_reloaded_list_applies_to_new_and_established_connections() {
     let root = authority("root", None);
     let asking = asking(&root, Some(&list(&root, &[], 2100)));
-    let mut old = asking.connect(client(LOST, &root, &[])).expect("not revoked yet");
+    let _client = asking.connect(client(LOST, &root, &[])).expect("not revoked yet");
+    let old = asking.running.service.conn();
     write(asking.dir.path(), "crl", "rubbish");
     let error = asking.acceptor.reload().expect_err("no list");
     assert_eq!((error.section, error.key), ("listeners.tls", "crl_file"));
     asking.connect(client(LOST, &root, &[])).expect("the list before stays in use");
+    assert!(old.is_trusted());
     write(asking.dir.path(), "crl", &list(&root, &[LOST], 2100));
     asking.acceptor.reload().expect("a good list");
     asking.connect(client(LOST, &root, &[])).map(drop).expect_err("revoked");
     asking.connect(client(DEVICE, &root, &[])).expect("not revoked");
-    old.write_all(&[0xC0, 0]).expect("still there");
-    let mut answer = [0; 2];
-    old.read_exact(&mut answer).expect("still there");
-    assert_eq!(answer, [0xD0, 0]);
+    assert!(!old.is_trusted());
 }

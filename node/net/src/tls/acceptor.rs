@@ -18,6 +18,7 @@ use super::rejected::NamingVerifier;
 use super::session::{Configs, Session, fragment_size};
 use super::summary::CertificateSummary;
 use super::tickets::{TicketPolicy, Ticketer};
+use super::trust::{Trust, Verified};
 use super::{HandshakeLog, TicketKeys, TlsFileError, TlsFiles};
 use crate::Kind;
 
@@ -49,6 +50,7 @@ struct Settings {
     renewed_at_ms: u64,
     summary: CertificateSummary,
     inventory: Inventory,
+    trust: Arc<Trust>,
 }
 
 impl Settings {
@@ -191,7 +193,15 @@ impl Acceptor {
     pub(crate) fn session(&self) -> Result<Session, rustls::Error> {
         let settings = self.settings.read().clone();
         let (all_groups, fast_groups) = (settings.config_at(env::wall_ms), settings.fast_groups.clone());
-        Session::new(Configs { all_groups, fast_groups })
+        let mut session = Session::new(Configs { all_groups, fast_groups })?;
+        session.verified =
+            Verified { generation: settings.trust.generation, at_s: (env::wall_ms() / 1_000) as u32 };
+        Ok(session)
+    }
+
+    /// Which clients the files in use accept.
+    pub(super) fn trust(&self) -> Arc<Trust> {
+        self.settings.read().trust.clone()
     }
 }
 
@@ -283,7 +293,8 @@ fn build(
         Some(_) => env::wall_ms(),
         None => 0,
     };
+    let trust = Arc::new(Trust::new(verifier.clone(), &inventory, previous.map(|previous| &*previous.trust)));
     let tickets = is_resumable
         .then(|| Arc::new(TicketPolicy::new(ticket_keys.clone(), files.section, verifier, renewed_at_ms)));
-    Ok(Settings { config, fast_groups, tickets, chain, renewed_at_ms, summary, inventory })
+    Ok(Settings { config, fast_groups, tickets, chain, renewed_at_ms, summary, inventory, trust })
 }

@@ -38,6 +38,8 @@ pub struct Validity {
 pub(super) struct Inventory {
     pub items: Vec<Validity>,
     pub revoked: Arc<BTreeSet<u64>>,
+    /// The trusted CAs, and the issuers of the revocation lists, in DER.
+    pub authorities: Vec<Vec<u8>>,
     /// Why the revocation lists do not fit the CAs.
     crl_mismatch: Option<String>,
     /// What a successor must keep: the key of a file, the error without it, and whether it is there.
@@ -108,6 +110,8 @@ impl Inventory {
             list.iter_revoked_certificates().map(|entry| certificate_id(list.issuer(), entry.raw_serial()))
         });
         self.revoked = Arc::new(revoked.collect());
+        let issuers = lists.iter().map(|list| list.issuer().as_raw().to_vec());
+        self.authorities = cas.iter().map(|ca| ca.as_raw().to_vec()).chain(issuers).collect();
         let mut covers_a_ca = lists.is_empty();
         for list in &lists {
             let subject = list.issuer().to_string();

@@ -16,6 +16,7 @@ mod tenant_domain;
 mod ticket_keys;
 mod tickets;
 mod transport;
+mod trust;
 
 pub use acceptor::{Acceptor, Loaded};
 pub use client_certificate::attribute_text;

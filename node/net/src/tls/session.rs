@@ -14,6 +14,7 @@ use session::pool;
 
 use super::RECORD_BYTES;
 use super::hello::{self, Hello};
+use super::trust::Verified;
 
 /// Bytes of incomplete records and handshake messages that are kept. No record is longer, and no handshake message
 /// that a client has reason to send.
@@ -52,6 +53,7 @@ pub(crate) struct Session {
     pub has_ended: bool,
     /// Nothing more is encrypted: close_notify or an alert was the last.
     pub is_closed: bool,
+    pub(super) verified: Verified,
 }
 
 impl Session {
@@ -64,6 +66,7 @@ impl Session {
             outgoing: Vec::new(),
             has_ended: false,
             is_closed: false,
+            verified: Verified::default(),
         })
     }
 

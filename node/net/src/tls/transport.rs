@@ -277,4 +277,22 @@ impl Transport for TlsTransport {
     fn certificate(&self) -> Option<Arc<Certificate>> {
         self.certificate.get().cloned()
     }
+
+    fn is_trusted(&self) -> bool {
+        let Some(trust) = self.tcp.entrance.acceptor.as_ref().map(|acceptor| acceptor.trust()) else {
+            return true;
+        };
+        let mut state = self.state.lock();
+        let verified = state.session.verified;
+        if verified.generation >= trust.generation {
+            return true;
+        }
+        // Deliveries wait for this lock.
+        let chain = state.session.client_chain().to_vec();
+        let is_trusted = MutexGuard::unlocked(&mut state, || trust.accepts(&chain, verified));
+        if is_trusted {
+            state.session.verified.generation = trust.generation;
+        }
+        is_trusted
+    }
 }

@@ -280,6 +280,10 @@ impl Node {
         let front =
             Arc::new(Front::new(member.broker.clone(), access).traced_by(self.monitors.tracer.clone()));
         let _ = self.mqtt.front.set(front.clone());
+        env::spawn_on(
+            &self.runtime,
+            crate::revalidation::run(front.clone(), member.broker.clone(), self.lifecycle.stopping()),
+        );
         let context = Context::new(session_limits(&config), front);
         // Redacted, because the exporter's errors quote it. gRPC does not send the query.
         let collector = config.telemetry.otlp_endpoint.as_ref().map(ToString::to_string);

@@ -39,7 +39,8 @@ async fn an_unknown_key_causes_a_refresh() {
         new.token_by("new", Algorithm::EdDSA, &claims_of("bob")),
     );
     // A log-in waits for the first fetch.
-    assert_eq!(&*allowed(shown(&jwt, &by_old).await).name, "ann");
+    let Basis::Key(old_key) = allowed(shown(&jwt, &by_old).await).basis else { panic!("no key") };
+    assert!(jwt.has_key(old_key));
     assert_eq!(denied(shown(&jwt, &by_new).await), (BAD, UNKNOWN_KEY.what));
     *document.lock() = signer::jwks(&[new.jwk("new")]);
     let before = server.requests();
@@ -47,6 +48,11 @@ async fn an_unknown_key_causes_a_refresh() {
     assert_eq!(server.requests(), before);
     assert_eq!(&*allowed(shown(&jwt, &by_new).await).name, "bob");
     assert_eq!(denied(shown(&jwt, &by_old).await), (BAD, UNKNOWN_KEY.what), "it is no longer in the JWKS");
+    assert!(!jwt.has_key(old_key));
+    let broken = serve(&Arc::default()).await;
+    let moved = open_at(&broken, PROMPT);
+    denied(shown(&moved, &by_old).await);
+    assert!(moved.has_key(old_key), "an outage disconnects nobody");
 }
 
 /// The old and the new key have the same name, or none.

@@ -75,6 +75,11 @@ export const causes = {
     '令牌签发于同名旧租户被删除之前；请获取新令牌',
   'the certificate has no usable name: reissue it, or see auth.certificate_name':
     '证书中没有可用的名称：请重新签发，或参见 auth.certificate_name',
+  "the listener no longer accepts the client's certificate": '监听器不再接受该客户端的证书',
+  'the authentication method was removed': '认证方式已被移除',
+  "the token's key or the SCRAM user was changed or removed": '令牌密钥或 SCRAM 用户已被更改或移除',
+  'the authentication backend no longer accepts this login': '认证后端不再接受此登录',
+  'the authentication backend has changed this login': '认证后端已更改此登录',
   'token is not valid yet': '令牌尚未生效',
   'token has no expiry': '令牌缺少过期时间',
   'token has a non-numeric time claim': '令牌的时间声明不是数字',
