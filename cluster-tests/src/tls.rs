@@ -40,6 +40,13 @@ pub struct Issued {
     serial: u64,
 }
 
+impl Issued {
+    /// A certificate of another issuer, which [`Authority::revoke`] cannot list.
+    pub fn foreign(cert: String, key: String) -> Self {
+        Self { cert, key, serial: 0 }
+    }
+}
+
 /// The authority that signs the certificates of this process's clusters.
 pub fn authority() -> &'static Authority {
     static AUTHORITY: OnceLock<Authority> = OnceLock::new();

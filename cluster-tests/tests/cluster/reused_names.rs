@@ -1,15 +1,19 @@
 //! Whatever is added under the name of something removed inherits nothing from it.
 
+use std::fs;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cluster_tests::cluster::Cluster;
-use cluster_tests::http;
-use cluster_tests::login::{BAD_PASSWORD, NOT_AUTHORIZED, assert_refused, connect, token};
-use cluster_tests::mqtt::{Client, Options, Prop, Props, Version, prop};
+use cluster_tests::cluster::{Cluster, cli};
+use cluster_tests::login::{BAD_PASSWORD, NOT_AUTHORIZED, assert_refused, connect, connect_as, token};
+use cluster_tests::mqtt::{Client, Options, Prop, Props, Transport, Version, prop};
 use cluster_tests::wait::eventually;
+use cluster_tests::{http, tls};
 use serde_json::{Value, json};
 
 use crate::archive::run;
+use crate::identities::service;
+use crate::tls_authority;
 
 const SOON: Duration = Duration::from_secs(20);
 const SECRET: &str = "a secret of more than thirty-two bytes, for tests";
@@ -251,4 +255,67 @@ fn a_later_tenants_bridge_does_not_resume_the_session_at_the_center() {
         });
         run(site.api(1), "tenants rm acme --force");
     }
+}
+
+#[test]
+fn only_a_restored_tenant_admits_older_certificates_and_undated_tokens() {
+    let toml = format!(
+        "[auth]\nfailed_login_delay_ms = 0\nchain = [\"certificate\", \"jwt\"]\ncertificate_tenant = \"organization\"\n\
+         [auth.jwt]\nsecret = {SECRET:?}\ntenant_claim = \"org\"\nrequire_exp = false\n"
+    );
+    let mut cluster = Cluster::start_with(1, &toml);
+    let dir = cluster.path().join("pki");
+    tls_authority::run(cluster.path(), "rookery tls init localhost --dir pki", 0);
+    cluster.node(1).stop();
+    cluster.node(1).configure_tls(&format!("ca_file = {:?}\nmtls_resumption = true", dir.join("ca.pem")));
+    cluster.restart(1);
+    let api = cluster.api(1);
+    // Each keeps its session tickets.
+    let device = |name: &str| {
+        tls_authority::run(&dir, &format!("rookery tls device {name} --organization acme"), 0);
+        let [cert, key] = ["pem", "key"]
+            .map(|kind| fs::read_to_string(dir.join(format!("{name}.{kind}"))).expect("issued"));
+        let config =
+            Arc::new(tls::authority().client(Some(&tls::Issued::foreign(cert, key)), rustls::ALL_VERSIONS));
+        let to = Transport::Tls(cluster.tls(1));
+        move || connect_as(to, &Options::v5("device"), &config)
+    };
+    let with_token = |claims: &Value| {
+        connect(cluster.mqtt(1), &Options::v5("app").user("ann", &token(SECRET.as_bytes(), claims)))
+    };
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
+    let undated =
+        [json!({ "sub": "ann", "org": "acme" }), json!({ "sub": "ann", "org": "acme", "iat": now_ms })];
+
+    run(api, "tenants add acme");
+    let (old, backup) = (device("old"), cluster.path().join("backup"));
+    run(api, &format!("backup {}", backup.display()));
+    run(api, "tenants rm acme --force");
+    run(api, &format!("backup copy {} --tenant acme", backup.display()));
+    old().expect("it is the same tenant");
+    for claims in &undated {
+        with_token(claims).expect("it is the same tenant");
+    }
+
+    run(api, "tenants rm acme --force");
+    run(api, "tenants add acme");
+    assert_refused(old(), Version::V5, NOT_AUTHORIZED);
+    for claims in &undated {
+        assert_refused(with_token(claims), Version::V5, NOT_AUTHORIZED);
+    }
+    device("new")().expect("it is backdated, but was issued after the removal");
+}
+
+#[test]
+fn a_name_that_a_backend_may_still_know_is_reused_only_on_request() {
+    let url = format!("http://{}/", service(Arc::default()));
+    let toml = format!("[auth]\nchain = [\"http\"]\n[auth.http]\nurl = {url:?}\ntenant_field = \"org\"\n");
+    let cluster = Cluster::start_with(1, &toml);
+    let api = cluster.api(1);
+    run(api, "tenants add acme");
+    run(api, "tenants rm acme");
+    let said = cli::run_json(api, &["tenants", "add", "acme"], "");
+    assert!(said.code == Some(5) && said.stderr.contains("--reuse-name"), "{said:?}");
+    run(api, "tenants add acme --reuse-name");
+    run(api, "tenants set acme --max-connections 1");
 }

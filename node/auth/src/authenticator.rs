@@ -74,7 +74,7 @@ pub struct Principal {
     pub common_name: Option<Arc<str>>,
     /// When this expires and its connection ends, milliseconds since the Unix epoch.
     pub expires_at_ms: Option<u64>,
-    /// When its token was issued, milliseconds since the Unix epoch. `None`: it has no token, or one without `iat`.
+    /// When its token was issued, milliseconds since the Unix epoch. 0: the token does not say. `None`: it has no token.
     pub issued_at_ms: Option<u64>,
     /// Its own rules, which come before the cluster's.
     pub rules: Rules,

@@ -15,6 +15,8 @@ pub struct Certificate {
     pub organization: SubjectAttribute,
     /// OU of the subject.
     pub organizational_unit: SubjectAttribute,
+    /// The earliest Unix time at which it can have been issued. `None`: a proxy has verified it.
+    pub issued_at_ms: Option<u64>,
 }
 
 /// An attribute of a certificate's subject. One that cannot be used must not pass for an absent one.
@@ -64,6 +66,7 @@ impl Certificate {
         Self {
             organization: SubjectAttribute::Unusable,
             organizational_unit: SubjectAttribute::Unusable,
+            issued_at_ms: Some(0),
             ..Self::default()
         }
     }

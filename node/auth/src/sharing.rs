@@ -26,7 +26,8 @@ pub struct CacheContext {
     pub not_before: Option<Instant>,
     /// False: entries are neither sent to peers nor fetched from them.
     pub is_shared: bool,
-    /// When a tenant of this name was last removed, as a Unix time; 0: never. Earlier verdicts were about that tenant.
+    /// When a tenant of this name was last removed, as a Unix time; 0: never; the maximum while there is none.
+    /// Earlier verdicts were about the removed tenant.
     pub tenant_retired_ms: Arc<dyn Fn(&Tenant) -> u64 + Send + Sync>,
 }
 

@@ -48,9 +48,14 @@ impl ReportedQuotas {
 
 pub async fn run(command: TenantsCommand, format: Format) -> Result<(), Failure> {
     match command {
-        TenantsCommand::Add { api, name, quotas } => {
+        TenantsCommand::Add { api, name, reuse_name, quotas } => {
             let quotas = changed(Quotas::default(), quotas);
-            let request = TenantRequest { name: Some(name.to_string()), quotas, ..TenantRequest::default() };
+            let request = TenantRequest {
+                name: Some(name.to_string()),
+                quotas,
+                reuse_name,
+                ..TenantRequest::default()
+            };
             let tenant: TenantInfo = cluster_wide(api).post(TENANTS, &request).await?;
             out::say(&format!("added the tenant {name}; other commands apply to it with --tenant {name}"));
             out::done(format, &tenant)

@@ -40,7 +40,7 @@ pub use proxy::{ForwardedHeader, ForwardedPolicy, ProxySources};
 pub use server::Server;
 pub use tls::{
     Acceptor, HandshakeFailure, HandshakeLog, Loaded, RECORD_BYTES, Role as TlsRole, Sighting, TenantDomain,
-    TicketKey, TicketKeySet, TicketKeys, TlsFileError, TlsFiles, Validity, attribute_text, hello,
+    TicketKey, TicketKeySet, TicketKeys, TlsFileError, TlsFiles, Validity, attribute_text, hello, issuance,
 };
 pub use websocket::{AllowedOrigin, OriginPolicy};
 

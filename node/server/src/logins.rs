@@ -64,7 +64,10 @@ impl LoginCaches {
         // Weak, because the broker owns the authenticators.
         let broker = Arc::downgrade(broker);
         context.tenant_retired_ms = Arc::new(move |tenant: &Tenant| {
-            broker.upgrade().map_or(0, |broker| broker.state().settings().tenant_retired_ms(tenant.name()))
+            let Some(broker) = broker.upgrade() else { return 0 };
+            let state = broker.state();
+            let settings = state.settings();
+            settings.tenant(tenant.name()).map_or(u64::MAX, |_| settings.tenant_retired_ms(tenant.name()))
         });
         Arc::new(Self {
             passwords: Arc::new(PasswordCache::new(&context)),

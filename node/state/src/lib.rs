@@ -120,7 +120,7 @@ pub use cluster::settings::default_policy::{
 pub use cluster::settings::flows::Flow;
 pub use cluster::settings::schemas::Schemas;
 pub use cluster::settings::scoped::GroupChange;
-pub use cluster::settings::tenants::{TenantConfig, TenantRules};
+pub use cluster::settings::tenants::{CredentialCutoff, TenantConfig, TenantRules};
 pub use cluster::settings::user_groups::UserGroup;
 pub use cluster::settings::users::UserBatch;
 pub use cluster::settings::{ApiKey, Ban, Change, Settings};

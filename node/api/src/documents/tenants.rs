@@ -95,6 +95,9 @@ pub struct TenantRequest {
     /// The defaults for each of its users.
     #[serde(default)]
     pub user_quotas: QuotasRequest,
+    /// Confirms that the callback, database, SCRAM file or proxy no longer admits the devices of a removed tenant of this name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reuse_name: bool,
 }
 
 /// What removing a tenant with `force` would delete.

@@ -86,8 +86,15 @@ async fn take(node: &Node, member: &Member, caller: &Caller, item: Command) -> R
                 .map_err(|_| refused("no memory for the users' previous credentials".into()))?;
             change(node, caller, "backup_copy", Change::RotateUsers { users, grace_ms }).await
         }
+        // Until then, a declaration cuts off no certificate.
+        Command::Settings(Change::RestoreTenant { .. })
+            if !broker.state().cluster().has_credential_cutoffs() =>
+        {
+            Ok(())
+        }
         Command::Settings(
             setting @ (Change::SetTenant { .. }
+            | Change::RestoreTenant { .. }
             | Change::SetRules { .. }
             | Change::SetTenantRules { .. }
             | Change::SetUserQuotas { .. }

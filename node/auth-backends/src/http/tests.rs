@@ -512,5 +512,12 @@ async fn a_verdict_from_before_the_removal_of_its_tenant_is_not_reused() {
         retired_ms.store(env::wall_ms() + 100, Ordering::Relaxed);
         allowed(judged(&http, ann()).await);
         assert_eq!(http.counts().requests, 2);
+
+        let bob = || Login { username: Some("bob".into()), ..ann() };
+        for retired in [u64::MAX, env::wall_ms() - 60_000] {
+            retired_ms.store(retired, Ordering::Relaxed);
+            allowed(judged(&http, bob()).await);
+        }
+        assert_eq!(http.counts().requests, 4, "nor is one from before the name was declared again");
     }
 }

@@ -170,8 +170,9 @@ impl Expected {
             None => Arc::default(),
         };
         let tenant = self.tenant_claim.as_ref().map_or(Ok(None), |claim| claim.read(claims, login))?;
-        // A malformed `iat` alone is no reason to refuse a device.
-        let issued_at_ms = time_ms(claims, "iat").ok().flatten();
+        // A malformed `iat` alone is no reason to refuse a device. One in the future, as in milliseconds, proves nothing.
+        let is_past = |at_ms: &u64| *at_ms <= now_ms.saturating_add(self.leeway_ms);
+        let issued_at_ms = Some(time_ms(claims, "iat").ok().flatten().filter(is_past).unwrap_or(0));
         let mut kept = self.kept.clone();
         kept.extend(subscriptions.iter().flat_map(SubscriptionTemplate::claims));
         let claims = kept_claims(&kept, claims);

@@ -257,6 +257,7 @@ impl PendingRequest {
         F: Future<Output = Option<Verdict>>,
     {
         let Dispatcher { limits, counters, state, context, .. } = &*self.dispatcher;
+        let asked_ms = env::wall_ms();
         self.verdict = match place.acquire(limits.queue_timeout).await {
             Some(permit) => request(permit).await,
             None => Some(Verdict::Deny(BUSY)),
@@ -264,6 +265,12 @@ impl PendingRequest {
         match &self.verdict {
             None => increment(&counters.failures),
             Some(Verdict::Deny(failure)) if !failure.is_verdict() => increment(&counters.busy),
+            // The backend may still list a removed tenant's devices, which must not enter its successor from the cache.
+            Some(Verdict::Allow(principal))
+                if principal
+                    .tenant
+                    .as_ref()
+                    .is_some_and(|tenant| asked_ms < (context.tenant_retired_ms)(tenant)) => {}
             Some(verdict) => {
                 state.lock().cache.put(self.tag, verdict.clone(), env::now());
                 if matches!(verdict, Verdict::Allow(_)) {

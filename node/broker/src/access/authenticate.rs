@@ -37,7 +37,7 @@ const UNKNOWN_TENANT: Failure = Failure::new(
 );
 const REMOVED_TENANT: Failure = Failure::new(
     ReasonCode::NotAuthorized,
-    "token was issued before an earlier tenant of this name was removed; get a new token",
+    "the credential may be that of a removed tenant of this name: get a new certificate, or a new token with iat",
 );
 const AMBIGUOUS_HOST: Failure = Failure::new(
     ReasonCode::NotAuthorized,

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use auth::{Banned, Network, Passwords, Principal, is_same_name, scram};
+use auth::{Banned, CertificateAuthenticator, Network, Passwords, Principal, is_same_name, scram};
 use mqtt::ReasonCode;
 use session::{Cause, Conn, Reason};
-use state::Change;
+use state::{Change, CredentialCutoff};
 use util::env;
 
 use super::Acl;
@@ -58,6 +58,7 @@ impl Acl {
             | Change::SetTenantRules { .. }
             | Change::DefaultPolicy { .. }
             | Change::SetTenant { .. }
+            | Change::RestoreTenant { .. }
             | Change::SetUserQuotas { .. }
             | Change::ApplyLock { .. }
             | Change::LiftBan { .. }
@@ -101,11 +102,18 @@ impl Acl {
         conn.tenant().is_some_and(|tenant| self.node.state().settings().tenant(tenant.name()).is_none())
     }
 
-    /// Whether the client's token was issued for a removed tenant of the same name.
+    /// Whether the client's token or certificate may have been issued for a removed tenant of the same name.
     pub(crate) fn predates_tenant(&self, conn: &Conn) -> bool {
-        let issued_at_ms = conn.principal().and_then(|principal| principal.issued_at_ms);
-        let (Some(tenant), Some(issued_at_ms)) = (conn.tenant(), issued_at_ms) else { return false };
-        issued_at_ms < self.node.state().settings().tenant_retired_ms(tenant.name())
+        let Some(tenant) = conn.tenant() else { return false };
+        let CredentialCutoff { at_ms, is_strict } =
+            self.node.state().settings().credential_cutoff(tenant.name());
+        let issued_at_ms = match conn.principal() {
+            Some(Principal { issued_at_ms: Some(ms), .. }) => (is_strict || *ms > 0).then_some(*ms),
+            Some(principal) if principal.method != CertificateAuthenticator::NAME => None,
+            // An anonymous client may owe its admission to a certificate too.
+            _ => conn.certificate().filter(|_| is_strict).and_then(|certificate| certificate.issued_at_ms),
+        };
+        issued_at_ms.is_some_and(|ms| ms < at_ms)
     }
 
     /// Whether a client is banned: its address, its client id, or the user name that it gives or has

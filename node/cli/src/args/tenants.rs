@@ -68,6 +68,10 @@ pub enum TenantsCommand {
         api: ApiArgs,
         /// Tenant name: ASCII letters, digits, `_`, `-` and `.`.
         name: Tenant,
+        /// Confirm that the callback, database, SCRAM file or proxy no longer admits the devices of a removed tenant of
+        /// this name.
+        #[arg(long)]
+        reuse_name: bool,
         #[command(flatten)]
         quotas: QuotaArgs,
     },

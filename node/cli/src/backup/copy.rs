@@ -249,6 +249,8 @@ impl Copy {
         let config =
             *self.state.settings().tenant(tenant.name()).ok_or_else(|| absent("tenant", tenant.name()))?;
         self.ensure_removed(tenant).await?;
+        let cutoff = self.state.settings().credential_cutoff(tenant.name());
+        self.change([Change::RestoreTenant { tenant: tenant.clone(), cutoff }]).await?;
         // No client may see it half copied, least of all without its ACL.
         let mut closed = config;
         (closed.quotas.connections, closed.quotas.publish_rate) = (Some(0), None);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use net::issuance::{BACKDATE, SERIAL_BYTES, SERIAL_PREFIX};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationListParams, CustomExtension,
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
@@ -19,13 +20,8 @@ use super::files::usage;
 use crate::exit::{Exit, Failure};
 use crate::out;
 
-/// For devices whose clocks are behind.
-const BACKDATE: Duration = Duration::from_secs(3_600);
 const VALIDITY_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
 const NAME_MAX_CHARS: usize = 64;
-/// A serial number is this byte, which keeps it positive, and 16 random ones.
-const SERIAL_PREFIX: u8 = 0x40;
-const SERIAL_BYTES: usize = 17;
 
 impl From<rcgen::Error> for Failure {
     fn from(error: rcgen::Error) -> Self {
@@ -58,13 +54,6 @@ pub fn fingerprint(bytes: &[u8]) -> String {
 
 pub fn key_fingerprint(certificate: &X509Certificate<'_>) -> String {
     fingerprint(&certificate.public_key().subject_public_key.data)
-}
-
-/// When a certificate was signed. `None` if another tool signed it, which may have backdated it by any amount.
-pub fn issued_at_s(certificate: &X509Certificate<'_>) -> Option<i64> {
-    let serial = certificate.raw_serial();
-    let is_ours = serial.len() == SERIAL_BYTES && serial[0] == SERIAL_PREFIX;
-    is_ours.then(|| (certificate.validity().not_before.to_datetime() + BACKDATE).unix_timestamp())
 }
 
 /// How long a certificate was issued for.

@@ -5,11 +5,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use net::issuance::issued_at_s;
 use util::pem;
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
-use super::authority::{Ca, fingerprint, issued_at_s, serial_hex};
+use super::authority::{Ca, fingerprint, serial_hex};
 use super::files::{self, at, with_certificate};
 use super::ledger::{Event, Ledger, Origin, Record, Revocations};
 use super::rotation::{self, Signers};

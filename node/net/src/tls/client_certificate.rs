@@ -60,6 +60,7 @@ pub(super) fn parse(der: &[u8]) -> Result<Certificate, UnreadableCertificate> {
     Ok(Certificate {
         organization: subject_attribute(subject.iter_organization()),
         organizational_unit: subject_attribute(subject.iter_organizational_unit()),
+        issued_at_ms: Some(super::issuance::earliest_ms(&certificate)),
         ..Certificate::new(common_name.as_deref(), dns_names, emails, uris)
     })
 }
@@ -106,7 +107,9 @@ mod tests {
         assert_eq!(*found.uris, ["spiffe://example.org/sensor/7"].map(Box::<str>::from));
         let bare = parse(&certificate(&[], vec![])).expect("a certificate");
         let organization = SubjectAttribute::Value("Rookery".into());
-        assert_eq!(bare, Certificate { organization, ..Certificate::default() });
+        let issued_at_ms =
+            Some(CertificateParams::default().not_before.unix_timestamp().unsigned_abs() * 1_000);
+        assert_eq!(bare, Certificate { organization, issued_at_ms, ..Certificate::default() });
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod handshake;
 mod handshake_log;
 pub mod hello;
 mod inventory;
+pub mod issuance;
 mod rejected;
 mod revocation;
 mod session;

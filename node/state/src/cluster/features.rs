@@ -347,6 +347,11 @@ impl Cluster {
         self.feature_level >= V0_5
     }
 
+    /// A tenant with a reused name gets a strict [cutoff](crate::CredentialCutoff), unless it is restored.
+    pub fn has_credential_cutoffs(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
     /// A new API key displaces an expired one if the table is full.
     pub(crate) fn evicts_expired_api_keys(&self) -> bool {
         self.feature_level >= V0_4

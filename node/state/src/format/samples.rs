@@ -536,7 +536,9 @@ pub(super) fn samples_since_0_4() -> Samples {
 
 /// What release 0.4 does not understand.
 pub(super) fn samples_since_0_5() -> Samples {
+    let (tenant, cutoff) = ("acme".parse().expect("a name"), CredentialCutoff { at_ms: 5, is_strict: true });
     vec![
+        ("RestoreTenant", Command::Settings(Change::RestoreTenant { tenant, cutoff })),
         ("CloseApi", Command::CloseApi),
         (
             "AuthorizedWhileUnprotected",

@@ -92,6 +92,7 @@ commands! {
     [21, 23] since V0_3: Settings(Change::RotateUsers { users, grace_ms });
     [21, 24] since V0_4: Settings(Change::ApplyLock { tenant, run, action });
     [21, 26] since V0_5: Settings(Change::DefaultPolicy { change });
+    [21, 28] since V0_5: Settings(Change::RestoreTenant { tenant, cutoff });
 
     [22] since V0_1_FIRST: Drain { node, drain };
     [23] since V0_1_FIRST: Room { connections_max };
@@ -222,6 +223,7 @@ fields! {
         26 => removed_users since V0_5,
         27 => default_policy since V0_5,
         28 => was_api_closed since V0_5,
+        29 => credential_cutoffs since V0_5,
     }
     GroupCursor {}
     History {}

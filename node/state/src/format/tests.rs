@@ -91,6 +91,7 @@ fn a_kind_or_field_of_a_later_release_is_not_encoded() {
         ("ConditionalAppend", release::V0_3, release::V0_4),
         ("SiteHold", release::V0_3, release::V0_4),
         ("LinkedPublish", release::V0_3, release::V0_4),
+        ("RestoreTenant", release::V0_4, release::V0_5),
         ("ApplyLock", release::V0_3, release::V0_4),
         ("ReviewerKey", release::V0_3, release::V0_4),
         ("FlushOfClient", release::V0_3, release::V0_4),

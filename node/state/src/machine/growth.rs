@@ -203,7 +203,9 @@ impl State {
                 let old = settings.schemas().get(name).map_or(0, |old| name.len() + old.len());
                 definition(None, name.len() + descriptor_set.len(), old)
             }
-            Change::SetTenant { tenant, .. } if settings.tenant(tenant.name()).is_none() => {
+            Change::SetTenant { tenant, .. } | Change::RestoreTenant { tenant, .. }
+                if settings.tenant(tenant.name()).is_none() =>
+            {
                 definition(None, DECLARATION_BYTES, 0)
             }
             Change::SetTenantRules { tenant, rules, .. } => {
@@ -221,6 +223,7 @@ impl State {
             | Change::SetUser { .. }
             | Change::AddApiKey { .. }
             | Change::SetTenant { .. }
+            | Change::RestoreTenant { .. }
             | Change::SetUserQuotas { .. } => Growth::Exempt,
             Change::RenewVerifier { .. }
             | Change::ApplyLock { .. }

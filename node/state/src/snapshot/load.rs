@@ -154,6 +154,7 @@ impl Loader {
             calendar,
             downtime_ms,
             retired_tenants,
+            credential_cutoffs,
             archive,
             credit,
             starved_users,
@@ -181,6 +182,7 @@ impl Loader {
         cluster.publish_rates = publish_rates;
         cluster.births.revision = births_revision;
         cluster.settings.tenants.retired = retired_tenants;
+        cluster.settings.tenants.cutoffs = credential_cutoffs;
         cluster.archive = archive;
         cluster.identity = identity;
         cluster.was_api_closed = was_api_closed;

@@ -151,6 +151,33 @@ fn a_change_needs_its_token_to_be_newer_than_the_removal_of_its_tenant() {
 }
 
 #[test]
+fn only_a_restored_tenant_keeps_its_cutoff() {
+    let tenant: mqtt::Tenant = "acme".parse().expect("a name");
+    let add = || Change::SetTenant { tenant: tenant.clone(), config: TenantConfig::default() };
+    let restore = |cutoff| Change::RestoreTenant { tenant: tenant.clone(), cutoff };
+    let (first, strict) = (CredentialCutoff::default(), |at_ms| CredentialCutoff { at_ms, is_strict: true });
+    let successors = vec![
+        (add(), first),
+        (restore(first), first),
+        (add(), strict(2)),
+        (restore(strict(2)), strict(2)),
+        // The credentials of the tenant in between must not enter it.
+        (restore(first), strict(4)),
+    ];
+    let of_0_4 = vec![(add(), first), (add(), CredentialCutoff { at_ms: 1, is_strict: false })];
+    for (mut rig, steps) in [(Rig::new(1), successors), (Rig::at(crate::release::V0_4, 1), of_0_4)] {
+        for (at_ms, (change, cutoff)) in (1..).zip(steps) {
+            for change in [change, add()] {
+                assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);
+            }
+            rig.state = store::restored(&rig.state);
+            assert_eq!(rig.state.settings().credential_cutoff("acme"), cutoff, "tenant {at_ms}");
+            rig.run(1, Command::Settings(Change::RemoveTenant { tenant: tenant.clone(), at_ms }));
+        }
+    }
+}
+
+#[test]
 fn a_previous_credential_lasts_until_its_grace_period_ends_or_the_user_changes() {
     let name: Arc<str> = "ann".into();
     let rotate = |user: &User, grace_ms| {

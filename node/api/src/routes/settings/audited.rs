@@ -61,7 +61,7 @@ pub fn describe(change: &Change, rules: &Rules, revision: u64) -> Value {
         }
         Change::DefaultPolicy { .. } => Value::Null,
         Change::ApplyLock { run, .. } => json!(run),
-        Change::RemoveTenant { tenant, .. } => json!(tenant),
+        Change::RemoveTenant { tenant, .. } | Change::RestoreTenant { tenant, .. } => json!(tenant),
         Change::SetUserQuotas { user, quotas } => json!({ "name": user, "quotas": Quotas::from(*quotas) }),
     }
 }

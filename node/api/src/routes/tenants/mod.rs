@@ -76,7 +76,7 @@ async fn declare(
     node: Arc<Node>,
     caller: Caller,
     in_path: Option<String>,
-    TenantRequest { name, quotas, user_quotas }: TenantRequest,
+    TenantRequest { name, quotas, user_quotas, reuse_name }: TenantRequest,
 ) -> Reply<TenantInfo> {
     let replace = in_path.is_some();
     let tenant: Tenant = given_name(in_path, name)?.parse().map_err(ApiError::invalid)?;
@@ -88,11 +88,45 @@ async fn declare(
                 format!("the tenant {tenant} already exists; `rookery tenants set` (PUT) changes its quotas");
             return Err(ApiError::new(ErrorKind::Conflict, what));
         }
+        if !reuse_name {
+            check_reuse(&node, &member, &tenant)?;
+        }
         wait_until_tokens_are_newer(&member, &tenant).await;
         change(&node, &caller, "tenant_set", Change::SetTenant { tenant: tenant.clone(), config }).await?;
         info(&member, tenant.name())
     })
     .await
+}
+
+/// Tokens and certificates have a date, and built-in users are removed with their tenant. For other logins, only the
+/// operator knows whether the removed tenant's are gone.
+fn check_reuse(node: &Node, member: &Member, tenant: &Tenant) -> Result<(), ApiError> {
+    let is_reused = {
+        let state = member.broker.state();
+        state.settings().tenant(tenant.name()).is_none()
+            && state.settings().tenant_retired_ms(tenant.name()) > 0
+    };
+    let config = node.config();
+    let listeners = config.listeners.enabled().map(|(_, listener)| listener);
+    let own: Vec<_> = listeners.filter(|it| it.tenant.is_some_and(|name| name.0 == *tenant)).collect();
+    let (http, database) = (&config.auth_http, &config.auth_database);
+    let sources = [
+        ("the HTTP callback", http.url.is_some() && (http.tenant_field.is_some() || !own.is_empty())),
+        ("the database", database.url.is_some() && (database.tenant_column.is_some() || !own.is_empty())),
+        ("auth.scram_users_file", config.auth.scram_users_file.is_some()),
+        ("the proxy of its listener", own.iter().any(|listener| listener.proxy_protocol)),
+    ];
+    let undated: Vec<_> =
+        sources.into_iter().filter_map(|(source, is_used)| is_used.then_some(source)).collect();
+    if !is_reused || undated.is_empty() {
+        return Ok(());
+    }
+    let what = format!(
+        "a removed tenant had the name {tenant}, and {} may still admit its devices. Choose another name, or remove their \
+         logins there and run `rookery tenants add {tenant} --reuse-name` (reuse_name=true)",
+        undated.join(" or ")
+    );
+    Err(ApiError::new(ErrorKind::Unsafe, what))
 }
 
 /// Waits out the second in which a tenant of this name was removed. A token's `iat` counts whole seconds, so the new

@@ -89,10 +89,14 @@ impl Removal {
             tokio::time::timeout(DELETION_TIMEOUT, self.delete_all()).await.map_err(unfinished)??;
         }
         self.ensure_empty().await?;
+        let cutoff = self.member.broker.state().settings().credential_cutoff(self.tenant.name());
         self.commit(Change::RemoveTenant { tenant: self.tenant.clone(), at_ms: env::wall_ms() }).await?;
         // Something may have been created between the check and the commit.
         let checked = self.ensure_empty().await;
         if checked.is_err() {
+            if self.member.broker.state().cluster().has_credential_cutoffs() {
+                self.commit(Change::RestoreTenant { tenant: self.tenant.clone(), cutoff }).await?;
+            }
             self.declare().await?;
         }
         checked

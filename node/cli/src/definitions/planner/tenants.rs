@@ -22,6 +22,7 @@ impl Planner<'_> {
                 name: Some(step.name.clone()),
                 quotas: new.quotas.0.into(),
                 user_quotas: new.user_quotas.0.into(),
+                reuse_name: false,
             };
             step.requests.push(Request::declare(step.section, &step.name, &body, old.is_some()));
             self.steps.push(step);
@@ -29,7 +30,7 @@ impl Planner<'_> {
         for (step, _) in self.removals(Section::Tenants, &wanted.tenants, &current.tenants) {
             self.check_tenant_is_empty(&step.name).await?;
             out::say(&format!(
-                "warning: removing the tenant {} invalidates its tokens for good, even if it is created again",
+                "warning: removing the tenant {} invalidates its tokens and certificates for good, even if it is created again",
                 step.name
             ));
             self.steps.push(step);

@@ -31,7 +31,7 @@ use self::rotation::PreviousCredentials;
 use self::schemas::Schemas;
 use self::scoped::GroupChange;
 use self::tenant_bytes::TenantBytes;
-use self::tenants::{TenantConfig, Tenants};
+use self::tenants::{CredentialCutoff, TenantConfig, Tenants};
 use self::user_groups::{UserGroup, UserGroups};
 use self::users::UserBatch;
 use crate::cow::CowMap;
@@ -164,6 +164,13 @@ pub enum Change {
     SetTenant {
         tenant: Tenant,
         config: TenantConfig,
+    },
+    /// Declares a removed tenant again, closed to clients, so that its own credentials stay valid. If another tenant has had
+    /// the name since, it is declared as a new one. Does nothing if the tenant exists.
+    RestoreTenant {
+        tenant: Tenant,
+        /// What it had before its removal.
+        cutoff: CredentialCutoff,
     },
     RemoveTenant {
         tenant: Tenant,
@@ -423,6 +430,7 @@ impl Settings {
                 return Ok(false);
             }
             Change::SetTenant { tenant, config } => return self.tenants.set(tenant, *config),
+            Change::RestoreTenant { tenant, cutoff } => return self.tenants.restore(tenant, *cutoff),
             // A key must never outlive its tenant: it would be valid for the next one of that name.
             Change::RemoveTenant { tenant, .. }
                 if self.api_keys.sorted().any(|(_, key)| key.tenant.as_ref() == Some(tenant)) =>

@@ -25,6 +25,16 @@ pub struct TenantConfig {
     pub user_quotas: Quotas,
 }
 
+/// Which tokens and certificates are too old for a tenant, because they may be those of a removed one with its name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialCutoff {
+    /// Unix time.
+    pub at_ms: u64,
+    /// It also applies to certificates, and to tokens without a date. False for a tenant that an older release has
+    /// declared, whose own devices may have such credentials.
+    pub is_strict: bool,
+}
+
 /// The own rules of each tenant that has set any, and their revision.
 pub type TenantRules = BTreeMap<Arc<str>, (Rules, u64)>;
 
@@ -37,6 +47,8 @@ pub(crate) struct Tenants {
     pub(crate) user_quotas: CowMap<Quotas>,
     /// See [`Settings::tenant_retired_ms`]. By the hash of the name, so that the name itself is gone.
     pub(crate) retired: Arc<BTreeMap<u64, u64>>,
+    /// Of the current or last tenant with a reused or restored name. Keyed like `retired`.
+    pub(crate) cutoffs: Arc<BTreeMap<u64, CredentialCutoff>>,
     pub(crate) rules: Arc<TenantRules>,
     /// The sum of their lengths.
     rule_count: usize,
@@ -50,6 +62,31 @@ impl Tenants {
             return Err(Unchanged::Full);
         }
         Ok(self.replace_tenant(tenant.name(), Some(config)) != Some(config))
+    }
+
+    /// Keeps the credentials of a name's earlier tenants out of the one that was just declared.
+    pub(super) fn cut_off_predecessors(&mut self, tenant: &Tenant) {
+        let key = key_of(tenant.name());
+        if let Some(&at_ms) = self.retired.get(&key) {
+            Arc::make_mut(&mut self.cutoffs).insert(key, CredentialCutoff { at_ms, is_strict: true });
+        }
+    }
+
+    /// See [`Change::RestoreTenant`](super::Change::RestoreTenant). Returns whether the tenant is new.
+    pub(super) fn restore(&mut self, tenant: &Tenant, cutoff: CredentialCutoff) -> Result<bool, Unchanged> {
+        if self.declared.get(tenant.name()).is_some() {
+            return Ok(false);
+        }
+        let mut closed = TenantConfig::default();
+        closed.quotas.connections = Some(0);
+        self.set(tenant, closed)?;
+        let key = key_of(tenant.name());
+        if self.cutoffs.get(&key).is_some_and(|last| *last != cutoff) {
+            self.cut_off_predecessors(tenant);
+        } else {
+            Arc::make_mut(&mut self.cutoffs).insert(key, cutoff);
+        }
+        Ok(true)
     }
 
     /// Returns the previous configuration.
@@ -118,6 +155,7 @@ impl Tenants {
             let unused = retired.iter().filter(|(name, _)| !in_use.contains(name));
             if let Some((&oldest, _)) = unused.min_by_key(|(_, at_ms)| **at_ms) {
                 retired.remove(&oldest);
+                Arc::make_mut(&mut self.cutoffs).remove(&oldest);
             }
         }
     }
@@ -185,6 +223,12 @@ impl Settings {
     /// so together with the name it identifies a tenant.
     pub fn tenant_retired_ms(&self, name: &str) -> u64 {
         self.tenants.retired.get(&key_of(name)).copied().unwrap_or(0)
+    }
+
+    /// The cutoff for the devices of the declared tenant of this name.
+    pub fn credential_cutoff(&self, name: &str) -> CredentialCutoff {
+        let lenient = || CredentialCutoff { at_ms: self.tenant_retired_ms(name), is_strict: false };
+        self.tenants.cutoffs.get(&key_of(name)).copied().unwrap_or_else(lenient)
     }
 
     /// Whether a credential that was issued at this Unix time can belong to the declared tenant of this name, rather than to

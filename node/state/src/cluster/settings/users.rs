@@ -37,6 +37,7 @@ impl Cluster {
         let allows_many_users = self.allows_many_users();
         let assigns_flow_ids = self.assigns_flow_ids();
         let evicts_expired_api_keys = self.evicts_expired_api_keys();
+        let has_credential_cutoffs = self.has_credential_cutoffs();
         if matches!(change, Change::SetFlow { name, .. } if self.has_tenant_registry() && self.lacks_tenant_of(name))
         {
             return Err(Unchanged::NotFound);
@@ -58,6 +59,18 @@ impl Cluster {
                 settings.change(change, self.clock.now_ms)?;
                 settings.flows.assign_id(name);
                 Ok(Some(change.clone()))
+            }
+            Change::SetTenant { tenant, .. }
+                if has_credential_cutoffs && settings.tenant(tenant.name()).is_none() =>
+            {
+                settings.change(change, self.clock.now_ms)?;
+                settings.tenants.cut_off_predecessors(tenant);
+                Ok(Some(change.clone()))
+            }
+            Change::RestoreTenant { tenant, .. } => {
+                let is_new = settings.change(change, self.clock.now_ms)?;
+                let config = settings.tenant(tenant.name()).filter(|_| is_new);
+                Ok(config.map(|config| Change::SetTenant { tenant: tenant.clone(), config: *config }))
             }
             Change::AddApiKey { .. } if evicts_expired_api_keys => {
                 let mut added = settings.change(change, self.clock.now_ms);

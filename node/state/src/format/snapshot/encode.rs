@@ -175,6 +175,7 @@ impl Parts {
             starved_users: cluster.settings.groups.starved.clone(),
             removed_users: cluster.settings.removed_users.clone(),
             retired_tenants: cluster.settings.tenants.retired.clone(),
+            credential_cutoffs: cluster.settings.tenants.cutoffs.clone(),
             fencing_tokens: feeds.fencing_tokens,
             refused_runs: cluster.refused_runs.clone(),
             row_id_cutover: cluster.row_id_cutover,

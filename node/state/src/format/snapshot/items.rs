@@ -240,6 +240,8 @@ pub(crate) struct Globals {
     pub apply_locks: crate::cluster::settings::apply_locks::ApplyLocks,
     #[serde(skip)]
     pub default_policy: crate::DefaultPolicy,
+    #[serde(skip)]
+    pub credential_cutoffs: Arc<BTreeMap<u64, crate::CredentialCutoff>>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -71,8 +71,8 @@ export const causes = {
   'the user belongs to another tenant than the listener': '用户与监听器不属于同一租户',
   'username is too long': '用户名过长',
   'token has expired': '令牌已过期',
-  'token was issued before an earlier tenant of this name was removed; get a new token':
-    '令牌签发于同名旧租户被删除之前；请获取新令牌',
+  'the credential may be that of a removed tenant of this name: get a new certificate, or a new token with iat':
+    '该凭据可能属于已删除的同名租户：请获取新证书，或带有 iat 的新令牌',
   'the certificate has no usable name: reissue it, or see auth.certificate_name':
     '证书中没有可用的名称：请重新签发，或参见 auth.certificate_name',
   "the listener no longer accepts the client's certificate": '监听器不再接受该客户端的证书',
