@@ -102,6 +102,39 @@ fn users_rules_and_bans_with_the_same_names_stay_apart() {
 }
 
 #[test]
+fn a_shared_login_stays_ambiguous_when_one_of_its_users_loses_it() {
+    let cluster = start(AUTH);
+    let set = |tenant, name, password| {
+        put(&cluster, &format!("users/{}", global(tenant, name)), &json!({ "password": password }));
+    };
+    let assert_login = |name: &str, password: &str, tenant: Option<&str>| {
+        let (to, options) = (cluster.mqtt(1), Options::v5(&fresh("device")));
+        let by_password = || connect(to, &options.clone().user(name, password));
+        let by_scram = || leased(Version::V5, || Client::connect_user(to, &options, name, password));
+        for log_in in [&by_password as &dyn Fn() -> Result<Client, mqtt::Error>, &by_scram] {
+            let result = log_in();
+            match tenant {
+                Some(tenant) => assert_in(&cluster, tenant, &options),
+                None => assert_refused(result, Version::V5, NOT_AUTHORIZED),
+            }
+        }
+    };
+    for (name, of_a) in [("changed", "factory"), ("removed", "factory"), ("distinct", "its own")] {
+        set("a", name, of_a);
+        set("b", name, "factory");
+    }
+    set("a", "changed", "new");
+    assert_login("changed", "factory", None);
+
+    http::json(http::delete(cluster.api(1), "/api/v1/tenants/a?force=true"));
+    assert_login("removed", "factory", None);
+    assert_login("$tenant/b/removed", "factory", Some("b"));
+    assert_login("distinct", "factory", Some("b"));
+    set("b", "removed", "unique");
+    assert_login("removed", "unique", Some("b"));
+}
+
+#[test]
 fn listeners_certificates_and_tokens_name_the_tenant() {
     let (mut ports, dir) = (PortBlock::reserve(), tempfile::tempdir().expect("a directory"));
     let [wss, proxied, mutual] = [(); 3].map(|()| ports.address());

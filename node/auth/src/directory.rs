@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::PasswordHash;
 use super::scram::{SALT_BYTES, Shapes, Verifier};
 use super::username::local_name;
+use super::{CredentialRevision, PasswordHash};
 
 /// A user's stored credentials. They hold no password, but allow guessing it offline.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,25 @@ impl fmt::Debug for User {
     }
 }
 
+/// Credentials that a user has lost while others had its local name. Its devices may still send them, and must not log in
+/// as one of those others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerCredentials {
+    /// A digest of the stored name, so that a removed tenant's name is gone.
+    owner: CredentialRevision,
+    pub user: User,
+}
+
+impl FormerCredentials {
+    pub fn new(stored_name: &str, user: User) -> Self {
+        Self { owner: CredentialRevision::of(stored_name.as_bytes()), user }
+    }
+
+    pub fn is_of(&self, stored_name: &str) -> bool {
+        self.owner == CredentialRevision::of(stored_name.as_bytes())
+    }
+}
+
 /// Where users are looked up. Called on event loops: must not block.
 pub trait Directory: Send + Sync + 'static {
     /// Finds a user by its prepared name.
@@ -45,6 +64,10 @@ pub trait Directory: Send + Sync + 'static {
     /// those of tenants with that local name, oldest first, up to one more than [`NAMESAKES_MAX`](crate::NAMESAKES_MAX).
     /// During a rotation, a user is followed by its previous credentials.
     fn candidates(&self, name: &str) -> Vec<(Arc<str>, User)>;
+
+    /// What makes a login with this name ambiguous besides its candidates. Call it after [`Self::candidates`], so that a user
+    /// who is removed meanwhile is in one of them.
+    fn former_credentials(&self, name: &str) -> Vec<FormerCredentials>;
 
     /// The salt for a new SCRAM verifier of this user, if others have the same local name. The server sends the salt
     /// before it can tell them apart, so they need the same one.

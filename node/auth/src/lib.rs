@@ -46,7 +46,7 @@ pub use certificate::{Certificate, SubjectAttribute};
 pub use certified::{CertificateAuthenticator, CertificateName, CertificateTenant};
 pub use chain::Chain;
 pub use device::{DeviceError, DeviceRule, read_device};
-pub use directory::{Directory, User};
+pub use directory::{Directory, FormerCredentials, User};
 pub use exchange::{Exchange, Failure, Mechanism, NONCE_BYTES, Nonce, Outcome, Reply};
 pub use guesses::{FailureHistory, Guess, LoginFailures, LoginSource, LoginThrottle, TOO_MANY};
 pub use network::Network;

@@ -9,7 +9,7 @@ use util::text;
 
 use super::scram::{self, BadVerifier, Shapes, Verifier};
 use super::username::checkable;
-use super::{Directory, NotPrepared, User, prepare_username};
+use super::{Directory, FormerCredentials, NotPrepared, User, prepare_username};
 
 /// Largest file of users that is read, bytes.
 const FILE_MAX_BYTES: u64 = 256 << 20;
@@ -22,6 +22,11 @@ pub trait Users: Send + Sync + 'static {
     /// Those of [`Directory::candidates`] that have a verifier.
     fn candidates(&self, name: &str) -> Vec<(Arc<str>, Arc<Verifier>)> {
         self.find(name).map(|verifier| (name.into(), verifier)).into_iter().collect()
+    }
+
+    /// See [`Directory::former_credentials`].
+    fn former_credentials(&self, _name: &str) -> Vec<FormerCredentials> {
+        Vec::new()
     }
 
     /// Whether a `$tenant/…` prefix assigns this user to a tenant.
@@ -73,6 +78,10 @@ impl Users for FileAndClusterUsers {
             Some((stored, verifier))
         };
         exact.into_iter().chain(others.filter_map(with_verifier)).collect()
+    }
+
+    fn former_credentials(&self, name: &str) -> Vec<FormerCredentials> {
+        self.directory.former_credentials(name)
     }
 
     /// A file's users outlive their tenant, and must not end up outside tenants when the last one is removed.

@@ -11,7 +11,7 @@ use super::hasher::Hasher;
 use super::{PasswordCache, PasswordHash, SALT_BYTES, no_randomness};
 use crate::recent::Recent;
 use crate::username::{AMBIGUOUS, SlowHashBudget};
-use crate::{Failure, FailureHistory, Judge, Login, Principal, TOO_MANY, Verdict};
+use crate::{Failure, FailureHistory, FormerCredentials, Judge, Login, Principal, TOO_MANY, Verdict};
 
 pub const WRONG_PASSWORD: Failure =
     Failure::new(ReasonCode::BadUserNameOrPassword, "invalid username or password");
@@ -41,20 +41,29 @@ struct Search {
     unchecked: VecDeque<Candidate>,
     /// Checked only once another has matched, so that a wrong password costs a bounded number of slow hashes.
     deferred: Vec<Candidate>,
+    /// Checked like `deferred`, but they admit nobody.
+    former: Vec<FormerCredentials>,
     matched: Vec<Arc<Principal>>,
 }
 
 impl Search {
-    fn new(mut candidates: Vec<Candidate>) -> Self {
+    fn new(mut candidates: Vec<Candidate>, former: Vec<FormerCredentials>) -> Self {
         let mut budget = SlowHashBudget::default();
         let is_deferred = |Candidate { principal, hash }: &mut Candidate| {
             !hash.is_generated() && !budget.admits((principal.tenant.clone(), principal.name.clone()))
         };
         let deferred = candidates.extract_if(.., is_deferred).collect();
-        Self { unchecked: candidates.into(), deferred, matched: Vec::new() }
+        Self { unchecked: candidates.into(), deferred, former, matched: Vec::new() }
     }
 
     fn add_match(&mut self, principal: Arc<Principal>) {
+        if !self.former.is_empty() {
+            let stored = principal.tenant.as_ref().map(|tenant| tenant.qualify(&principal.name));
+            let others =
+                self.former.drain(..).filter(|it| !it.is_of(stored.as_deref().unwrap_or(&principal.name)));
+            let nobody = |hash| Candidate { principal: Arc::default(), hash: Arc::new(hash) };
+            self.deferred.extend(others.filter_map(|former| former.user.password).map(nobody));
+        }
         self.matched.push(principal);
         self.unchecked.extend(self.deferred.drain(..));
         self.skip_matched_users();
@@ -119,7 +128,7 @@ impl PasswordChecker {
         // Another authenticator may know the name.
         let wrong = if hash.is_some() { Verdict::Deny(WRONG_PASSWORD) } else { Verdict::Pass };
         let candidate = hash.map(|hash| Candidate { principal, hash });
-        self.check_all(login, &name, candidate.as_slice(), wrong, judge);
+        self.check_all(login, &name, candidate.as_slice(), Vec::new(), wrong, judge);
     }
 
     /// Allows the login as the only candidate whose password it has. If there is none, the verdict is `wrong`.
@@ -128,10 +137,11 @@ impl PasswordChecker {
         login: &Arc<Login>,
         name: &str,
         candidates: &[Candidate],
+        former: Vec<FormerCredentials>,
         wrong: Verdict,
         judge: Judge,
     ) {
-        let (password, mut search) = (password_of(login), Search::new(candidates.to_vec()));
+        let (password, mut search) = (password_of(login), Search::new(candidates.to_vec(), former));
         let FailureHistory { throttled, crowd, hidden } = login.failure_history;
         // A mismatch takes the slow path below, so that its timing does not reveal that the user exists.
         if let Some(verdict) = self.search_without_hashing(&mut search, password, throttled) {

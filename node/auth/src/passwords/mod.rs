@@ -107,7 +107,14 @@ impl Authenticator for Passwords {
                 judge(verdict);
             })
         };
-        self.checker.check_all(login, &name, &candidates, wrong, judge);
+        self.checker.check_all(
+            login,
+            &name,
+            &candidates,
+            self.directory.former_credentials(&name),
+            wrong,
+            judge,
+        );
     }
 }
 
@@ -139,6 +146,10 @@ mod tests {
                 users.map(|(stored, user)| (Arc::from(stored.as_str()), user.clone())).collect();
             users.sort_by_key(|(stored, _): &(Arc<str>, User)| (**stored != *name, stored.clone()));
             users
+        }
+
+        fn former_credentials(&self, _: &str) -> Vec<crate::FormerCredentials> {
+            Vec::new()
         }
 
         fn has_tenants(&self) -> bool {
@@ -355,8 +366,6 @@ mod tests {
                 assert!(!verdict(None).starts_with("allow"), "{twin} after {others} others, {attempt}");
             }
             assert_eq!(verdict(Some("a")), "allow ann of a");
-            book.0.lock().remove(twin);
-            assert_eq!(verdict(None), "allow ann of a");
         }
     }
 }

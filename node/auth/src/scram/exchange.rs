@@ -122,7 +122,11 @@ impl AwaitFinal {
         }
         let bound = last.channel_binding == self.gs2_header.as_bytes() && last.nonce == self.nonce;
         let (name, verifier) = proven.next().filter(|_| bound).ok_or(WRONG)?;
-        if proven.any(|(other, _)| other != name) {
+        let former = self.users.former_credentials(&self.identity);
+        let others = former.iter().filter(|former| !former.is_of(name));
+        let mut former_verifiers =
+            others.filter_map(|former| former.user.scram.as_ref()?.parse::<Verifier>().ok());
+        if proven.any(|(other, _)| other != name) || former_verifiers.any(|former| verifies(&former)) {
             return Err(AMBIGUOUS);
         }
         let signature = BASE64.encode(verifier.sign(auth_message.as_bytes()));

@@ -162,6 +162,10 @@ impl Directory for Acl {
         candidates
     }
 
+    fn former_credentials(&self, name: &str) -> Vec<auth::FormerCredentials> {
+        self.node.state().settings().former_credentials(name).to_vec()
+    }
+
     fn has_tenants(&self) -> bool {
         self.node.state().settings().tenant_count() > 0
     }

@@ -352,6 +352,11 @@ impl Cluster {
         self.feature_level >= V0_5
     }
 
+    /// Credentials that a user with a namesake loses are [kept](crate::Settings::former_credentials).
+    pub(crate) fn remembers_shared_logins(&self) -> bool {
+        self.feature_level >= V0_5
+    }
+
     /// A new API key displaces an expired one if the table is full.
     pub(crate) fn evicts_expired_api_keys(&self) -> bool {
         self.feature_level >= V0_4

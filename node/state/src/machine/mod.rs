@@ -492,7 +492,7 @@ impl State {
             queues.feeds.date.correct_if(clock_ms, is_unobserved);
         }
         cluster.settings.expire(clock_ms);
-        if let Some(users) = cluster.settings.end_grace_periods(clock_ms) {
+        if let Some(users) = cluster.end_grace_periods(clock_ms) {
             cx.effects.push(Effect::Settings(Box::new(Change::RotateUsers { users, grace_ms: 0 })));
         }
         cluster.advance_rebalance();

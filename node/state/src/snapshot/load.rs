@@ -85,6 +85,7 @@ impl Loader {
             Item::PreviousCredentials(name, (user, until_ms)) => {
                 cluster.settings.previous.insert(name.into(), user, until_ms)
             }
+            Item::FormerCredentials(name, list) => cluster.settings.former.insert(name, list),
             Item::Rules(rules, revision) => cluster.settings.set_rules(rules, revision),
             Item::ApiKey(name, key) => _ = cluster.settings.api_keys.insert(name.into(), key),
             Item::Flow(name, flow) => cluster.settings.flows.put(name.into(), flow),

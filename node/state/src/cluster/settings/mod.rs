@@ -3,6 +3,7 @@
 pub(crate) mod apply_locks;
 pub(crate) mod default_policy;
 pub(crate) mod flows;
+mod former;
 mod local_names;
 mod rotation;
 pub(crate) mod schemas;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use self::apply_locks::{ApplyLocks, LockAction};
 use self::default_policy::{DefaultPolicy, DefaultPolicyChange};
 use self::flows::{Flow, Flows};
+use self::former::Former;
 use self::local_names::LocalNames;
 use self::rotation::PreviousCredentials;
 use self::schemas::Schemas;
@@ -210,6 +212,7 @@ pub enum Change {
 pub struct Settings {
     pub(crate) users: CowMap<User>,
     pub(crate) previous: PreviousCredentials,
+    pub(crate) former: Former,
     local_names: LocalNames,
     /// Of the users' verifiers.
     shapes: Shapes,
@@ -275,6 +278,8 @@ impl Settings {
             removed_users: _,
             // Removed with their users.
             previous: _,
+            // Removed with the last user of their name.
+            former: _,
             // Derived from these.
             local_names: _,
             shapes: _,
@@ -316,6 +321,8 @@ impl Settings {
             previous: _,
             // Ends with their sessions.
             removed_users: _,
+            // Removed with the last user of their name.
+            former: _,
             // Derived from these.
             local_names: _,
             shapes: _,
@@ -344,6 +351,7 @@ impl Settings {
         users.heap_bytes()
             + self.credential_bytes
             + self.previous.heap_bytes()
+            + self.former.heap_bytes()
             + self.local_names.heap_bytes()
             + bans.heap_bytes()
             + api_keys.heap_bytes()

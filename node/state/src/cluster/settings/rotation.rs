@@ -6,6 +6,7 @@ use auth::User;
 
 use super::Settings;
 use super::users::{UserBatch, credential_bytes};
+use crate::cluster::Cluster;
 use crate::cow::CowMap;
 use crate::cow_set::CowSet;
 use crate::limits::USERS_MAX;
@@ -72,16 +73,22 @@ impl Settings {
         }
         Ok(())
     }
+}
 
+impl Cluster {
     /// Ends a bounded number of grace periods, and returns their users.
     pub(crate) fn end_grace_periods(&mut self, clock_ms: u64) -> Option<UserBatch> {
-        let names: Vec<_> = self.previous.due(clock_ms).take(EXPIRED_PER_TICK).cloned().collect();
+        let remembers_shared_logins = self.remembers_shared_logins();
+        let settings = &mut self.settings;
+        let names: Vec<_> = settings.previous.due(clock_ms).take(EXPIRED_PER_TICK).cloned().collect();
         if names.is_empty() {
             return None;
         }
         let end = |name: Arc<str>| {
-            self.previous.remove(&name);
-            self.user(&name).cloned().map(|user| (name, user))
+            if let Some((had, _)) = settings.previous.remove(&name).filter(|_| remembers_shared_logins) {
+                settings.remember_if_lost(&name, had);
+            }
+            settings.user(&name).cloned().map(|user| (name, user))
         };
         Some(names.into_iter().filter_map(end).collect())
     }

@@ -34,6 +34,19 @@ fn user_cost(name: &str, user: &User) -> usize {
 impl Cluster {
     /// `Command::Settings`. Returns the part of the change that took effect.
     pub(crate) fn change_settings(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
+        let at_stake = if self.remembers_shared_logins() {
+            self.settings.credentials_at_stake(change)
+        } else {
+            Vec::new()
+        };
+        let changed = self.apply_change(change)?;
+        for (name, had) in at_stake {
+            self.settings.remember_if_lost(&name, had);
+        }
+        Ok(changed)
+    }
+
+    fn apply_change(&mut self, change: &Change) -> Result<Option<Change>, Unchanged> {
         let allows_many_users = self.allows_many_users();
         let assigns_flow_ids = self.assigns_flow_ids();
         let evicts_expired_api_keys = self.evicts_expired_api_keys();
@@ -104,6 +117,7 @@ impl Settings {
         self.uncount(name, &removed);
         self.previous.remove(name);
         self.local_names.remove(name);
+        self.forget_former_if_unused(name);
         Ok(())
     }
 

@@ -103,6 +103,7 @@ impl Parts {
         out.items(kind::USER_QUOTAS, settings.tenants.user_quotas.sorted())?;
         out.items(kind::USER, settings.users_for_snapshot())?;
         out.plain_items(kind::PREVIOUS_CREDENTIALS, settings.previous.sorted())?;
+        out.plain_items(kind::FORMER_CREDENTIALS, settings.former.sorted())?;
         out.plain(kind::RULES, settings.rules())?;
         for entry in settings.tenant_rules().iter() {
             out.plain(kind::TENANT_RULES, entry)?;

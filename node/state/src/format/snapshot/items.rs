@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use accounting::Owner;
-use auth::{Banned, Rules, User};
+use auth::{Banned, FormerCredentials, Rules, User};
 use mqtt::Message;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +73,7 @@ pub(crate) mod kind {
     pub const TENANT_RULES: u8 = 35;
     pub const PREVIOUS_CREDENTIALS: u8 = 36;
     pub const SITE: u8 = 37;
+    pub const FORMER_CREDENTIALS: u8 = 38;
     /// The number of preceding items, which reveals a missing record. The same in all format versions.
     pub const END: u8 = 255;
 }
@@ -103,6 +104,8 @@ pub(crate) enum Item<'a> {
     User(&'a str, User),
     /// With the end of their grace period.
     PreviousCredentials(&'a str, (User, u64)),
+    /// By local name.
+    FormerCredentials(&'a str, Vec<FormerCredentials>),
     /// With their revision.
     Rules(Rules, u64),
     TenantRules(&'a str, (Rules, u64)),
@@ -146,6 +149,7 @@ impl<'a> Item<'a> {
             kind::USER_QUOTAS => Self::UserQuotas(input.body()?, input.extensible()?),
             kind::USER => Self::User(input.body()?, input.extensible()?),
             kind::PREVIOUS_CREDENTIALS => Self::PreviousCredentials(input.body()?, input.plain()?),
+            kind::FORMER_CREDENTIALS => Self::FormerCredentials(input.body()?, input.plain()?),
             kind::RULES => Self::Rules(input.body()?, input.plain()?),
             kind::TENANT_RULES => Self::TenantRules(input.body()?, input.plain()?),
             kind::API_KEY => Self::ApiKey(input.body()?, input.extensible()?),
