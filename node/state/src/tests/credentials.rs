@@ -165,7 +165,8 @@ fn only_a_restored_tenant_keeps_its_cutoff() {
         (restore(first), strict(4)),
     ];
     let of_0_4 = vec![(add(), first), (add(), CredentialCutoff { at_ms: 1, is_strict: false })];
-    for (mut rig, steps) in [(Rig::new(1), successors), (Rig::at(crate::release::V0_4, 1), of_0_4)] {
+    for (mut rig, steps) in [(Rig::new(1), successors), (Rig::at(crate::release::V0_4).with_nodes(1), of_0_4)]
+    {
         for (at_ms, (change, cutoff)) in (1..).zip(steps) {
             for change in [change, add()] {
                 assert_eq!(rig.run(1, Command::Settings(change)), Outcome::Ok);

@@ -75,7 +75,7 @@ impl Settings {
     /// The credentials that a change may take from users with a namesake.
     pub(super) fn credentials_at_stake(&self, change: &Change) -> Vec<(Arc<str>, User)> {
         let names = match change {
-            Change::SetUser { name, .. } | Change::RemoveUser { name } => vec![name],
+            Change::SetUser { name, .. } | Change::RemoveUser { name, .. } => vec![name],
             Change::SetUsers { users, .. } | Change::RotateUsers { users, .. } => {
                 users.iter().map(|(name, _)| name).collect()
             }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     fn remove(name: &str) -> Change {
-        Change::RemoveUser { name: name.into() }
+        Change::RemoveUser { name: name.into(), keeps_sessions: false }
     }
 
     /// The former credentials of `ann` after these changes, and after their grace periods.
