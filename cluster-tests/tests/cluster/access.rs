@@ -661,3 +661,48 @@ fn names_match_in_any_unicode_form() {
     assert!(empty.code == Some(2) && empty.stderr.contains("--allow-empty"), "{empty:?}");
     assert_eq!(done(&run_json(api, &["rules", "set", "-", "--allow-empty"], ""))["rules"], json!([]));
 }
+
+#[test]
+fn a_session_stays_with_its_user_and_follows_the_rules_on_every_node() {
+    let cluster = closed(3, "");
+    let api = cluster.api(1);
+    let rules = ["allow user backend publish #", "allow user * subscribe doors/#"];
+    set_rules(api, &rules);
+    ["ann", "bob", "backend"].into_iter().for_each(|user| add_user(api, user));
+    let door = |node, user| {
+        connect(cluster.mqtt(node), &as_user(Version::V5, "door", user, "password").persistent())
+    };
+    let mut backend =
+        connect(cluster.mqtt(1), &as_user(Version::V5, "backend", "backend", "password")).expect("connects");
+    let mut first = door(2, "ann").expect("connects");
+    assert_eq!(first.subscribe(&[("doors/1", 2)]).expect("a SUBACK"), [2]);
+
+    set_rules(api, &[rules[0], "allow user * subscribe dors/#"]);
+    for (command, qos) in [("unlock", 2), ("lock", 1)] {
+        assert_eq!(backend.publish("doors/1", command, qos).expect("acknowledged"), 0);
+    }
+    refused(door(3, "bob"), 0x85);
+    eventually("both are withheld", COMES, || {
+        (cluster.metric(1, "rookery_withheld_messages") == 2.0).then_some(())
+    });
+    assert!(first.quiet().expect("still connected"));
+    eventually("the alarm", COMES, || {
+        http::document(api, "/api/v1/alarms").to_string().contains("messages_withheld").then_some(())
+    });
+
+    done(&run_json(api, &["clients", "transfer", "door", "bob"], ""));
+    refused(door(2, "ann"), 0x85);
+    let mut second = door(3, "bob").expect("connects");
+    set_rules(api, &rules);
+    assert_eq!(second.texts(2, COMES).expect("both commands"), ["unlock", "lock"]);
+}
+
+#[test]
+fn a_device_can_change_its_login_right_after_a_clean_session() {
+    let cluster = closed(3, "");
+    ["bootstrap", "device"].into_iter().for_each(|user| add_user(cluster.api(1), user));
+    for round in 0..12 {
+        let options = as_user(Version::V5, "meter", ["bootstrap", "device"][round % 2], "password");
+        connect(cluster.mqtt(1 + round % 3), &options).expect("connects").disconnect().expect("disconnects");
+    }
+}

@@ -114,6 +114,15 @@ impl Rules {
         self.0.iter().any(Rule::names_groups)
     }
 
+    /// Whether one denies a topic without denying the filters that match it.
+    pub fn denies_exact_topic(&self) -> bool {
+        let denied =
+            self.0.iter().filter(|rule| rule.effect == Effect::Deny).flat_map(|rule| rule.topics.iter());
+        denied
+            .filter(|pattern| pattern.is_exact())
+            .any(|pattern| !mqtt::topic::has_wildcard(&pattern.to_string()))
+    }
+
     /// The topic patterns that depend on the groups of the user.
     pub(crate) fn group_patterns(&self) -> impl Iterator<Item = &TopicPattern> {
         self.0.iter().flat_map(|rule| rule.topics.iter()).filter(|pattern| pattern.names_groups())

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use auth::{Effect, Rules};
-use mqtt::topic::has_wildcard;
+use auth::Rules;
 use session::Conn;
 use state::{Change, GroupChange};
 
@@ -24,12 +23,6 @@ pub(super) struct Generation {
     denies_exact_topic: AtomicBool,
 }
 
-/// Whether a rule denies a topic without denying the filters that bring it.
-fn denies_exact_topic(rules: &Rules) -> bool {
-    let denials = rules.0.iter().filter(|rule| rule.effect == Effect::Deny && rule.is_exact());
-    denials.flat_map(|rule| rule.topics.iter()).any(|topic| !has_wildcard(&topic.to_string()))
-}
-
 impl Acl {
     /// Changes whenever a decision about any client may have changed, except by leaving or joining a group.
     #[inline]
@@ -39,7 +32,7 @@ impl Acl {
 
     /// Call this after the policy was replaced.
     pub(super) fn start_generation(&self) {
-        self.generation.denies_exact_topic.store(denies_exact_topic(&self.policy().rules), Ordering::Release);
+        self.generation.denies_exact_topic.store(self.policy().rules.denies_exact_topic(), Ordering::Release);
         self.generation.number.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -78,8 +71,8 @@ impl Acl {
         // The state changes a persistent session's subscriptions without asking.
         if conn.is_persistent()
             || self.generation.denies_exact_topic.load(Ordering::Acquire)
-            || self.policy().rules_of(conn.tenant()).is_some_and(denies_exact_topic)
-            || conn.principal().is_some_and(|principal| denies_exact_topic(&principal.rules))
+            || self.policy().rules_of(conn.tenant()).is_some_and(Rules::denies_exact_topic)
+            || conn.principal().is_some_and(|principal| principal.rules.denies_exact_topic())
         {
             return false;
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use auth::{Ask, Membership};
+use auth::{Ask, Membership, Subject};
 use mqtt::QoS;
 use mqtt::topic::parse_share;
 use session::Verdict;
@@ -126,18 +126,20 @@ impl ReadAccess<'_> {
 
     /// A digest of all that the ACL's decisions about this client depend on. While it stays the same, on any connection and
     /// node, withheld messages need no second look.
-    ///
-    /// Take it before the decision that it stands for, or a change in between would go unnoticed.
     pub fn digest(&self) -> AclDigest {
         let policy = self.acl.policy();
         let conn = self.client;
+        let subject = Subject {
+            client_id: conn.client(),
+            user: conn.principal().map(|principal| &*principal.name),
+            address: if policy.needs_address(conn.tenant()) { conn.address().map(|a| a.ip()) } else { None },
+            tenant: conn.tenant(),
+            ..Subject::default()
+        };
         let mut hasher = DefaultHasher::new();
         let tenant_rules = conn.tenant().and_then(|tenant| policy.tenant_rules.get(tenant.name()));
-        (policy.rules_revision, tenant_rules.map(|(_, revision)| revision)).hash(&mut hasher);
-        policy.permits_unmatched().hash(&mut hasher);
-        if policy.needs_address(conn.tenant()) {
-            conn.address().map(|address| address.ip()).hash(&mut hasher);
-        }
+        (policy.index.digest(&subject), tenant_rules.map(|(_, revision)| revision)).hash(&mut hasher);
+        (policy.permits_unmatched(), subject.address).hash(&mut hasher);
         if let Some(principal) = conn.principal() {
             (&principal.name, &principal.common_name).hash(&mut hasher);
             principal.rules.0.iter().for_each(|rule| rule.to_string().hash(&mut hasher));
@@ -145,6 +147,17 @@ impl ReadAccess<'_> {
             self.acl.node.state().cluster().groups_of(&principal.name).hash(&mut hasher);
         }
         hasher.finish()
+    }
+
+    /// Runs `judge`, and returns the digest of the ACL that it saw. A revert may restore an earlier digest, so that one must
+    /// not stand for the decision of another ACL.
+    pub fn with_digest<T>(&self, mut judge: impl FnMut() -> T) -> (T, AclDigest) {
+        loop {
+            let (before, judged) = (self.digest(), judge());
+            if self.digest() == before {
+                return (judged, before);
+            }
+        }
     }
 
     /// Whether the ACL allows a subscription of a persistent session as a whole.

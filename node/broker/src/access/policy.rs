@@ -23,7 +23,7 @@ pub struct Permissions {
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     pub rules: Rules,
-    index: Arc<RuleIndex>,
+    pub(super) index: Arc<RuleIndex>,
     pub rules_revision: u64,
     pub tenant_rules: Arc<TenantRules>,
     /// The cluster has users, so that clients can authenticate.

@@ -176,8 +176,7 @@ impl SessionQueues {
     /// Withholds or drops a delivery. Returns whether its position was taken.
     fn deny(self: &Arc<Self>, fence: &Fence, conn: &Arc<Conn>, item: &QueuedDelivery) -> bool {
         let access = self.acl.read_access(conn);
-        let acl = access.digest();
-        let verdict = access.judge_queued(item, &mut LastStream::default());
+        let (verdict, acl) = access.with_digest(|| access.judge_queued(item, &mut LastStream::default()));
         if verdict == Verdict::Send {
             // The ACL has just changed, which calls for another attempt.
             self.withholding.review_soon(std::slice::from_ref(conn));

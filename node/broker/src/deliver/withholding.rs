@@ -81,8 +81,8 @@ impl Withholding {
         copies: &Copies,
     ) -> bool {
         let (access, topic) = (self.acl.read_access(conn), delivery.publication.topic);
-        let acl = access.digest();
-        let verdict = access.judge_live(&self.index, topic, share, delivery.qos);
+        let (verdict, acl) =
+            access.with_digest(|| access.judge_live(&self.index, topic, share, delivery.qos));
         match conn.deliveries().withheld() {
             Some(withheld) if withheld.acl == Some(acl) && verdict != Verdict::Send => {}
             // What waits for the client is older, and may be denied too.
@@ -113,13 +113,12 @@ impl Withholding {
     fn review(&self, conn: &Arc<Conn>) {
         let Some(unsent) = conn.deliveries().begin_review() else { return };
         let access = self.acl.read_access(conn);
-        let acl = access.digest();
-        let judge = |unsent: Unsent| {
+        let judge = |unsent: &Unsent| {
             let share = unsent.group.and_then(|group| self.index.read().group_filter(group));
-            let verdict = access.judge_live(&self.index, &unsent.topic, share.as_deref(), unsent.qos);
-            (unsent, verdict)
+            access.judge_live(&self.index, &unsent.topic, share.as_deref(), unsent.qos)
         };
-        let verdicts: BTreeMap<Unsent, Verdict> = unsent.into_iter().map(judge).collect();
+        let (verdicts, acl) = access
+            .with_digest(|| unsent.iter().map(|unsent| (unsent, judge(unsent))).collect::<BTreeMap<_, _>>());
         conn.deliveries().finish_review(acl, |unsent| verdicts.get(unsent).copied());
         if conn.deliveries().withheld().is_some() {
             conn.clearance().revoke();

@@ -3,15 +3,18 @@
 //! Each rule is filed under its most selective condition (`keys.rs`), and there under each of its topics (`trie.rs`). Both
 //! only narrow the candidates: the predicate of the scan has the last word.
 
+mod digest;
 mod keys;
 #[cfg(test)]
 mod tests;
 mod trie;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::OnceLock;
 
 use foldhash::fast::FixedState;
 
+use self::digest::Digests;
 pub(super) use self::keys::Conditions;
 use self::keys::{Key, Shape};
 use self::trie::{Entry, NodeId, Tries, Walk};
@@ -30,6 +33,10 @@ pub struct RuleIndex {
     /// By effect, because one must cover a filter where the other need only overlap it.
     roots: HashMap<Key, [Option<NodeId>; 2], FixedState>,
     tries: Tries,
+    /// The positions of the rules under each key.
+    filed: Vec<(Key, u32)>,
+    /// Few ACLs are ever asked for one.
+    digests: OnceLock<Digests>,
 }
 
 /// What to search for. The index may offer other rules too.
@@ -57,6 +64,7 @@ impl RuleIndex {
             let unconditional = [keys::unconditional(rule)];
             for (shape, key) in rarest.map_or(&unconditional[..], Vec::as_slice) {
                 shapes.insert(*shape);
+                index.filed.push((*key, position));
                 let root = &mut index.roots.entry(*key).or_default()[rule.effect as usize];
                 let root = *root.get_or_insert_with(|| index.tries.add_node(position));
                 if rule.is_connect() {
