@@ -17,7 +17,7 @@ pub enum ApiCredential {
         name: Arc<str>,
         revision: CredentialRevision,
     },
-    /// A single sign-on token that is limited to a tenant. Only once [`Cluster::checks_tenant_tokens`].
+    /// A single sign-on token that is limited to a tenant.
     TenantToken {
         tenant: Arc<str>,
         /// Unix time.

@@ -307,19 +307,8 @@ impl Cluster {
         self.feature_level >= V0_4
     }
 
-    /// A publish can bypass [all streams and work queues](crate::Sink::ALL_DECLARED).
-    pub(crate) fn can_skip_sinks(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
     /// A stalled flow can be [moved](crate::FlowAction::Move) to another node.
     pub(crate) fn can_move_flows(&self) -> bool {
-        self.feature_level >= V0_4
-    }
-
-    /// API changes can carry a [tenant's token](crate::ApiCredential::TenantToken).
-    #[inline]
-    pub(crate) fn checks_tenant_tokens(&self) -> bool {
         self.feature_level >= V0_4
     }
 

@@ -36,7 +36,6 @@ impl Sink {
     }
 
     /// As the last of [`Publish::skipped`](crate::Publish::skipped): every stream, and every work queue but those of flows.
-    /// Only once [`Cluster::can_skip_sinks`](crate::Cluster::can_skip_sinks).
     pub const ALL_DECLARED: &str = "*";
 
     /// The name of the queue, if it is a flow's.
