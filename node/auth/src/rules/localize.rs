@@ -36,9 +36,12 @@ impl Subject<'_> {
             Ask::Delay { qos, retain, .. } => Ask::Delay { topic: local, qos, retain },
             Ask::Subscribe { qos, .. } => Ask::Subscribe { filter: local, qos },
             Ask::SubscribePart { qos, .. } => Ask::SubscribePart { filter: local, qos },
-            Ask::Consume { queue, qos, .. } => {
-                Ask::Consume { queue: tenant.local_name(queue).unwrap_or(queue), filter: local, qos }
-            }
+            Ask::Consume { queue, qos, is_named, .. } => Ask::Consume {
+                queue: tenant.local_name(queue).unwrap_or(queue),
+                filter: local,
+                qos,
+                is_named,
+            },
         };
         self.localized(|subject| judge(subject, ask))
     }

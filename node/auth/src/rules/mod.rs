@@ -78,9 +78,10 @@ pub enum Ask<'a> {
     Subscribe { filter: &'a str, qos: QoS },
     /// Whether any topic of the filter may be subscribed to. For a reader whose messages are then checked one by one.
     SubscribePart { filter: &'a str, qos: QoS },
-    /// Whether jobs on the topics of `filter` may be taken from `queue`. That takes `consume`, or `subscribe` in a list
-    /// that also allows the queue by name. Denying `subscribe` denies it too, because a worker reads its jobs.
-    Consume { queue: &'a str, filter: &'a str, qos: QoS },
+    /// Whether jobs on the topics of `filter` may be taken from `queue`. That takes `consume`, or `subscribe` if the list
+    /// allows the queue by name, or another list does: `is_named`.
+    /// Denying `subscribe` denies it too, because a worker reads its jobs.
+    Consume { queue: &'a str, filter: &'a str, qos: QoS, is_named: bool },
 }
 
 /// Rules in their order. Decisions scan them, which suits the short lists of clients and tenants; see [`RuleIndex`].
@@ -270,7 +271,7 @@ mod tests {
 
     #[test]
     fn reading_a_topic_is_not_consuming_its_jobs() {
-        let consume = Ask::Consume { queue: "q", filter: "jobs/#", qos: QoS::AtLeastOnce };
+        let consume = Ask::Consume { queue: "q", filter: "jobs/#", qos: QoS::AtLeastOnce, is_named: false };
         for (lines, is_allowed) in [
             (&["allow subscribe # $#"][..], false),
             (&["allow publish,subscribe,retain jobs/#"], false),

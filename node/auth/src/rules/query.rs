@@ -72,7 +72,7 @@ pub(super) fn deciding<'r>(
             Ask::SubscribePart { filter, qos } => {
                 first(&Query { is_partial: true, ..Query::new(names, Actions::SUBSCRIBE, filter, qos) })
             }
-            Ask::Consume { queue, filter, qos } => {
+            Ask::Consume { queue, filter, qos, is_named } => {
                 let either = Query::new(names, Actions::SUBSCRIBE.and(Actions::CONSUME), filter, qos);
                 let rule = first(&either)?;
                 let grants_name = |prefix: &str, suffix: &str| {
@@ -81,6 +81,7 @@ pub(super) fn deciding<'r>(
                 };
                 if rule.effect == Effect::Deny
                     || rule.actions.has(Actions::CONSUME)
+                    || is_named
                     || grants_name("$queue/", "")
                     || grants_name("$worker/", "/#")
                 {

@@ -88,6 +88,20 @@ impl RuleIndex {
         Rules(rules.iter().enumerate().flat_map(with_added).collect())
     }
 
+    /// The rule that keeps a worker in whose own rules grant it `subscribe`. It only names the queue, so the worker still
+    /// loses its jobs with those rules. It belongs at the start of the list.
+    pub fn rule_naming_queue(&self, worker: &Subject<'_>, queue: &str) -> Option<Rule> {
+        let user = worker.user.filter(|user| !user.contains('*'))?;
+        if self.names_queue(worker, queue, QoS::AtLeastOnce) {
+            return None;
+        }
+        let [user, queue] = [user, queue]
+            .map(|name| worker.tenant.and_then(|tenant| tenant.local_name(name)).unwrap_or(name));
+        let topic = format!("$queue/{queue}").parse().ok()?;
+        let rule = Rule::new(Effect::Allow, Actions::SUBSCRIBE, vec![topic]).for_user(user);
+        Some(Rule { who: rule.who_in(worker.tenant), ..rule })
+    }
+
     fn worker_rule(
         &self,
         queue: &InheritedQueue<'_>,
@@ -96,7 +110,7 @@ impl RuleIndex {
     ) -> Option<(usize, Rule)> {
         let qos = QoS::AtLeastOnce;
         let allowing = |ask| self.deciding(worker, ask).filter(|rule| rule.effect == Effect::Allow);
-        if allowing(Ask::Consume { queue: queue.name, filter, qos }).is_some() {
+        if allowing(Ask::Consume { queue: queue.name, filter, qos, is_named: false }).is_some() {
             return None;
         }
         let rule = allowing(Ask::Subscribe { filter, qos })?;

@@ -56,6 +56,7 @@ impl Acl {
             user: conn.principal().map(|principal| principal.name.clone()),
             common_name: conn.principal().and_then(|principal| principal.common_name.clone()),
             address: conn.address().map(|address| address.ip()),
+            has_own_rules: conn.principal().is_some_and(|principal| !principal.rules.0.is_empty()),
         };
         remember(&mut self.seen_workers.0.lock(), worker);
     }
@@ -161,7 +162,14 @@ impl Acl {
                         let (queue, client) = (queue.clone(), client.clone());
                         remember(
                             &mut workers,
-                            KnownWorker { queue, client, user, common_name: None, address },
+                            KnownWorker {
+                                queue,
+                                client,
+                                user,
+                                common_name: None,
+                                address,
+                                has_own_rules: false,
+                            },
                         );
                     }
                 }
@@ -221,9 +229,12 @@ impl Inheritance {
         let index = RuleIndex::new(stored);
         let would_close = *authentication != Authentication::None || stored.grants_topics();
         let must_stay_open = would_close && !settings.default_policy().is_closed && index.is_denylist();
+        let naming = workers.values().filter(|worker| worker.has_own_rules).filter_map(|worker| {
+            index.rule_naming_queue(&worker_subject(worker, tenants.get(&*worker.client)), &worker.queue)
+        });
         let converted = index.with_consume_rules(&queues_of(None));
-        let rules =
-            Rules(converted.0.iter().cloned().chain(must_stay_open.then(Rule::allow_everything)).collect());
+        let open = must_stay_open.then(Rule::allow_everything);
+        let rules = Rules(naming.chain(converted.0.iter().cloned()).chain(open).collect());
         if rules != *stored {
             changes.push(Change::SetRules { rules, expected: Some(revision) });
         }

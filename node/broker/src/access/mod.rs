@@ -169,7 +169,7 @@ impl Acl {
             groups,
             tenant: conn.tenant(),
         };
-        let own = own.and_then(|rules| rules.deciding(&subject, ask));
+        let own = own.and_then(|rules| rules.deciding(&subject, policy.for_own_rules(&subject, ask)));
         let (allowed, rule) = policy.decide(&subject, ask, own);
         decided(allowed, rule)
     }

@@ -116,6 +116,15 @@ impl Policy {
         self.restrict(subject, ask, (is_allowed, rule))
     }
 
+    /// The request as a client's own rules get it. The cluster's list can make a worker of a client that they let subscribe.
+    #[inline]
+    pub(super) fn for_own_rules<'a>(&self, subject: &Subject<'_>, mut ask: Ask<'a>) -> Ask<'a> {
+        if let Ask::Consume { queue, qos, is_named, .. } = &mut ask {
+            *is_named = self.index.names_queue(subject, queue, *qos);
+        }
+        ask
+    }
+
     /// Narrows a decision by the list of the client's tenant.
     #[inline]
     pub(crate) fn restrict<'a>(

@@ -246,7 +246,7 @@ impl<C: AclClient> ReadAccess<'_, C> {
     fn consume<'a>(&self, queue: &'a str, filter: &'a str, qos: QoS) -> Ask<'a> {
         match self.acl.policy().is_inherited {
             true => Ask::Subscribe { filter, qos },
-            false => Ask::Consume { queue, filter, qos },
+            false => Ask::Consume { queue, filter, qos, is_named: false },
         }
     }
 }

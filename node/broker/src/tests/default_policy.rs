@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use auth::{Access, Ask, Chain, Rules, Subject};
+use auth::{Access, Ask, Authenticator, Chain, Judge, Login, Principal, Rules, Subject, Verdict};
 use state::{Authentication, Change, FEATURE_LEVEL, WorkCommand, WorkQueueConfig, release};
 use tokio::sync::watch;
 
-use super::reading::Believing;
 use super::*;
 use crate::Permissions;
 
@@ -61,6 +60,22 @@ impl Rig {
     }
 }
 
+/// Believes every username. `token` brings rules of its own.
+struct Tokens;
+
+impl Authenticator for Tokens {
+    fn name(&self) -> &'static str {
+        "fake"
+    }
+
+    fn judge(&self, login: &Arc<Login>, judge: Judge) {
+        let name = login.username.clone().unwrap_or_default();
+        let own = ["allow subscribe jobs/#", "deny any # $#"].into_iter().filter(|_| &*name == "token");
+        let rules = Rules(own.map(|rule| rule.parse().expect("a rule")).collect());
+        judge(Verdict::Allow(Arc::new(Principal { name, method: "fake", rules, ..Principal::default() })));
+    }
+}
+
 const UNMATCHED: Ask<'static> = Ask::Publish { topic: "t", qos: Q1, retain: false };
 
 #[tokio::test(start_paused = true)]
@@ -103,21 +118,33 @@ async fn the_upgrade_writes_a_rule_only_where_unmatched_requests_were_meant_to_p
 #[tokio::test(start_paused = true)]
 async fn the_upgrade_keeps_workers_in_and_takes_the_jobs_from_readers() {
     let mut rig = Rig::start(release::V0_4, &[Authentication::Logins], &["allow user * subscribe #"]).await;
-    let chain = Chain::new(vec![Box::new(Believing(None))]);
+    let chain = Chain::new(vec![Box::new(Tokens)]);
     rig.bench.set_access(A, Access::new(true).with_authenticators(chain));
     let config = Arc::new(WorkQueueConfig::new(vec!["jobs/#".into()]));
     let declare =
         WorkCommand::Declare { name: "q".into(), config, replace: false, options: Default::default() };
     rig.bench.outcome(A, Command::WorkQueue(declare)).await;
-    let connect = Connect { client_id: "w", username: Some("w"), ..Connect::new(Version::V5) };
-    let mut worker = rig.bench.connected(A, &connect).await;
-    worker.subscribe("$worker/q/#", Q1);
+    let mut workers = Vec::new();
+    for name in ["w", "token"] {
+        let connect = Connect { client_id: name, username: Some(name), ..Connect::new(Version::V5) };
+        let mut worker = rig.bench.connected(A, &connect).await;
+        worker.subscribe("$worker/q/#", Q1);
+        workers.push(worker);
+    }
     rig.bench.settle().await;
 
     let work = Ask::Subscribe { filter: "$queue/q", qos: Q1 };
     rig.upgrade(|rig| assert!(rig.allows(A, "w", work))).await;
-    assert_eq!(rig.rules(), ["allow user w consume jobs/#", "allow user * subscribe #"]);
-    assert!(!worker.is_closed());
+    let added = [
+        "allow user token subscribe $queue/q",
+        "allow user token consume jobs/#",
+        "allow user w consume jobs/#",
+    ];
+    assert_eq!(rig.rules(), [&added[..], &["allow user * subscribe #"]].concat());
+    for worker in &mut workers {
+        assert!(rig.bench.broker(A).acl.read_access(&worker.conn).permits_job("q", "jobs/a", Q1));
+        assert!(!worker.is_closed());
+    }
     for filter in ["$queue/q", "$queue/q/jobs/#", "$worker/q/#", "$worker/undeclared/#"] {
         assert!(!rig.allows(A, "monitor", Ask::Subscribe { filter, qos: Q1 }), "{filter}");
     }

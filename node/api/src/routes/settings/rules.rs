@@ -176,7 +176,7 @@ pub async fn check(
         }
         "consume" => {
             topic::valid_filter(&check.topic, levels_max).map_err(wrong)?;
-            Ask::Consume { queue: "", filter: &mounted, qos }
+            Ask::Consume { queue: "", filter: &mounted, qos, is_named: false }
         }
         other => {
             return Err(ApiError::invalid(format!(

@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::OnceLock;
 
 use foldhash::fast::FixedState;
+use mqtt::QoS;
 
 use self::digest::Digests;
 pub(super) use self::keys::Conditions;
@@ -94,6 +95,12 @@ impl RuleIndex {
             };
             self.first(&search, |_, rule, topics| rule.matches(query, topics)).map(|at| &self.rules.0[at])
         })
+    }
+
+    /// Whether a rule allows the client a work queue by its name.
+    pub fn names_queue(&self, subject: &Subject<'_>, queue: &str, qos: QoS) -> bool {
+        self.deciding(subject, Ask::Subscribe { filter: &format!("$queue/{queue}"), qos })
+            .is_some_and(|rule| rule.effect == Effect::Allow && rule.names_prefix("$queue/"))
     }
 
     /// See [`Rules::admits`].

@@ -112,7 +112,7 @@ proptest! {
                     Ask::Subscribe { filter, qos },
                     Ask::Subscribe { filter: &shared, qos },
                     Ask::SubscribePart { filter, qos },
-                    Ask::Consume { queue: &queue, filter, qos },
+                    Ask::Consume { queue: &queue, filter, qos, is_named: false },
                 ] {
                     let found = [index.deciding(&subject, ask), scan.deciding(&subject, ask)];
                     let [indexed, scanned] = found.map(|rule| rule.map(std::ptr::from_ref));

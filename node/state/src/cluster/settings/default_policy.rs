@@ -45,6 +45,8 @@ pub struct KnownWorker {
     pub user: Option<Arc<str>>,
     pub common_name: Option<Arc<str>>,
     pub address: Option<IpAddr>,
+    /// From a token, a callback or a database.
+    pub has_own_rules: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
