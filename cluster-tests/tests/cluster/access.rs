@@ -686,9 +686,7 @@ fn a_session_stays_with_its_user_and_follows_the_rules_on_every_node() {
         (cluster.metric(1, "rookery_withheld_messages") == 2.0).then_some(())
     });
     assert!(first.quiet().expect("still connected"));
-    eventually("the alarm", COMES, || {
-        http::document(api, "/api/v1/alarms").to_string().contains("messages_withheld").then_some(())
-    });
+    eventually("the alarm", COMES, || crate::dashboard::alarm(api, "messages_withheld"));
 
     done(&run_json(api, &["clients", "transfer", "door", "bob"], ""));
     refused(door(2, "ann"), 0x85);
