@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::center::{ADD_QUEUE, ADD_STREAM, backend};
+use super::center::{ADD_QUEUE, backend};
 use super::faults::EXPOSURE;
 use super::ledger::Origin;
 use super::promise::SLACK_MS;
@@ -95,16 +95,9 @@ impl World {
             self.primary.cluster.node(i).stop();
             self.primary.cluster.restart(i);
         }
-        // The previous release has recorded no position for the commands that it received.
-        let received = 0..=self.center.last_contact_ms(wall_ms());
-        self.sink(Kind::BridgeDown).account.tolerate_repeats(received.clone());
         self.setting_copies = None;
         self.center.heal_uplinks();
         self.expect_delivery(&[Kind::BridgeUp, Kind::BridgeDown], "after the upgrade");
-
-        command(self.center.api(), ADD_STREAM);
-        // A rollback to before the upgrade resends orders that only the window could recognize.
-        self.sink(Kind::BridgeUp).account.tolerate_repeats(received);
     }
 
     pub fn crash_center(&mut self) {

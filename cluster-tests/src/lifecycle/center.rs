@@ -15,7 +15,6 @@ allow user oslo publish,retain site/# bridges/oslo
 allow user oslo subscribe commands/#
 allow user backend publish,retain commands/#
 ";
-pub(super) const ADD_STREAM: &str = "stream add uplink site/# --replace";
 pub(super) const ADD_QUEUE: &str = "queue add tasks site/tasks/# --order-by level:3 --replace";
 
 /// The options of a client that publishes commands.
@@ -48,9 +47,7 @@ impl Center {
         command_with_input(api, "users add backend", PASSWORD);
         command_with_input(api, "rules set -", ACL);
         command(api, "stream add reports bridges/#");
-        // The previous release relies on the center to deduplicate.
-        let window = if plan.has_action(Action::Upgrade) { " --dedup-window 1h" } else { "" };
-        command(api, &format!("{ADD_STREAM}{window}"));
+        command(api, "stream add uplink site/#");
         if plan.has_fault(Fault::QueueFull) {
             command(api, ADD_QUEUE);
         }

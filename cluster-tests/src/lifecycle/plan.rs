@@ -266,7 +266,6 @@ impl FromStr for Plan {
         let steps: Vec<Step> =
             steps.split(',').map(|step| Step::parse(step, size)).collect::<Result<_, _>>()?;
         for (i, step) in steps.iter().enumerate() {
-            // The previous release takes only one address of the center.
             if step.action == Action::Upgrade && (i > 0 || !step.faults.is_empty() || size.center > 1) {
                 return Err(
                     "upgrade must be the first step, without faults and with one central node".to_owned()

@@ -245,7 +245,7 @@ impl World {
         let standbys = self.standby.apis();
         let is_damaged = self.onsets.damage_ms.is_some();
         if is_damaged && archive_status(api)["error"].is_string() {
-            // The operator's remedy once the cause is gone. Earlier releases lack the command.
+            // The operator's remedy once the cause is gone.
             let claim = try_command(api, "archive claim --yes");
             eprintln!("archive claim: {:?} {}", claim.code, claim.stderr.trim());
         }
