@@ -61,7 +61,8 @@ export default {
   rulesSaved: 'ACL rules applied on all nodes.',
   decides: 'matched',
   noRules: 'No rules yet',
-  noRulesHelp: 'Everything is allowed until the first user, authenticator or allow rule, and denied from then on.',
+  noRulesHelp:
+    'Everything is allowed until the first user, authenticator or allow rule, and denied from then on.',
 
   check: 'Test the ACL',
   user: 'User',

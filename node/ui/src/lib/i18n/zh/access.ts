@@ -36,7 +36,8 @@ const texts: typeof en = {
   noGrace: '无',
   graceText: '过渡期内新旧密码均有效。结束后，仍使用旧密码的客户端会被断开。',
   graceLeft: (time) => `旧密码将在 ${time}后失效`,
-  removeUserText: '该用户的客户端会被断开，且无法再登录。其会话、排队和延迟的消息、组成员身份及配额都会被删除。',
+  removeUserText:
+    '该用户的客户端会被断开，且无法再登录。其会话、排队和延迟的消息、组成员身份及配额都会被删除。',
   noUsers: '还没有用户',
   noUsersHelp: '也可以配置证书、JWT、HTTP 回调或数据库认证。',
   cutOff: (count) => `${count} 个在线客户端将失去访问权限`,
