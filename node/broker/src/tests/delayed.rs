@@ -145,7 +145,7 @@ async fn the_rules_are_asked_when_it_is_sent_and_when_it_is_due() {
     assert!(got.len() == 1 && got[0].contains(" b"), "{got:?}");
     assert_eq!((waiting(&bench), bench.broker(A).state().seen().delayed_forbidden), (0, 1));
     // Operators are no clients.
-    set_rules(&mut bench, &["deny any #"]).await;
+    set_rules(&mut bench, &["deny publish #", "allow subscribe #"]).await;
     let message = Publication {
         topic: "$delayed/0/t",
         payload: b"x",

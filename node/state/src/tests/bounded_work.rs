@@ -37,8 +37,11 @@ fn the_sessions_of_a_user_share_one_quota_of_shapes() {
     assert_eq!(overlap(&mut rig, "three", "ann", 0..1_000), SHAPES, "only the shapes that she has");
     assert_eq!(overlap(&mut rig, "other", "bob", 1_000..1_010), 10);
 
-    rig.claim(1, clean("three"));
-    assert_eq!(overlap(&mut rig, "one", "bob", 0..0), 0);
+    rig.log_in(1, clean("three"), login("ann", ""), ConflictPolicy::default());
+    assert_eq!(
+        rig.run(1, Command::TransferSession { client: "one".into(), user: "bob".into() }),
+        Outcome::Ok
+    );
     rig.twin = Some(restored(&rig.state));
     assert_eq!(overlap(&mut rig, "two", "ann", 2_000..3_000), 200, "the session took its shapes along");
     assert_eq!(overlap(&mut rig, "other", "bob", 3_000..4_000), SHAPES - 210);

@@ -47,7 +47,8 @@ fn a_claim_with_an_old_credential_displaces_nothing() {
             assert!(matches!(log_in(&mut rig, Some(revision)), Outcome::Claimed { .. }));
         }
         rig.run(2, Command::Settings(change));
-        let owner = rig.claim(2, persistent("c")).0;
+        let outcome = rig.log_in(2, persistent("c"), login("ann", "web"), ConflictPolicy::default());
+        let Outcome::Claimed { incarnation: owner, .. } = outcome else { panic!("{outcome:?}") };
         for revision in revisions {
             assert_eq!(log_in(&mut rig, Some(revision)), REVOKED);
         }

@@ -178,6 +178,7 @@ fn what_is_charged_covers_a_session_offline_and_is_released_with_it() {
         assert!(total(&rig.state) <= of_ann.min(online.sessions + online.on_disconnect), "{kind}");
 
         let [of_ann, _] = charged(&rig);
+        rig.run(1, Command::TransferSession { client: "c".into(), user: "bob".into() });
         let incarnation = log_in(&mut rig, persistent("c"), "bob");
         assert_eq!(charged(&rig), [0, of_ann], "{kind}");
         let filters = subs[..50].iter().map(|sub| sub.filter.clone()).collect();

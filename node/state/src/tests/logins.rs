@@ -63,8 +63,8 @@ fn the_clients_of_a_user_are_found_connected_or_not() {
 }
 
 #[test]
-fn a_client_id_belongs_to_who_logged_in_last() {
-    let mut rig = Rig::new(2);
+fn in_the_log_of_0_4_a_client_id_belongs_to_who_logged_in_last() {
+    let mut rig = Rig::at(crate::release::V0_4).with_nodes(2);
     accepted(rig.log_in(1, persistent("c"), login("ann", "web"), REPLACE));
     accepted(rig.log_in(2, persistent("c"), login("bob", "web"), REPLACE));
     assert_eq!((clients(&rig.state, "ann").len(), clients(&rig.state, "bob").len()), (0, 1));
@@ -79,11 +79,12 @@ fn a_client_id_belongs_to_who_logged_in_last() {
 
 #[test]
 fn a_connection_replaces_its_policy_or_is_refused() {
-    use Conflict::{ClientId, Device};
+    use Conflict::{ClientId, Device, OtherUser};
     // ann has `web` on node 1 and `phone` on node 2. Who else comes, and what happens.
     for (client, user, device, policy, refused, closed) in [
         ("web", "ann", "web", REPLACE, None, vec![(1, "web")]),
-        ("web", "bob", "pc", REFUSE, Some(ClientId), vec![]),
+        ("web", "ann", "pc", REFUSE, Some(ClientId), vec![]),
+        ("web", "bob", "pc", REPLACE, Some(OtherUser), vec![]),
         ("new", "ann", "web", REPLACE, None, vec![]),
         ("new", "ann", "web", REFUSE, None, vec![]),
         ("new", "ann", "web", ONE_PER_DEVICE, None, vec![(1, "web")]),

@@ -148,13 +148,14 @@ fn every_way_to_come_and_go_is_told_in_the_order_of_the_log() {
     assert_eq!(briefly(&rig), [""; 0]);
     rig.sweep("phone");
     assert_eq!(briefly(&rig), ["phone disconnected node_down", "ann true [web]"]);
+    let transfer = |user: &str| Command::TransferSession { client: "phone".into(), user: user.into() };
+    rig.run(2, transfer("bob"));
     log_in(&mut rig, 2, persistent("phone"), login("bob", "phone"), REPLACE);
     assert_eq!(briefly(&rig), ["phone connected null", "bob true [phone]"]);
+    rig.run(2, transfer("ann"));
+    assert_eq!(briefly(&rig), ["phone disconnected server", "bob false []"]);
     log_in(&mut rig, 2, persistent("phone"), login("ann", "phone"), REPLACE);
-    assert_eq!(
-        briefly(&rig),
-        ["phone disconnected taken_over", "phone connected null", "bob false []", "ann true [phone,web]"]
-    );
+    assert_eq!(briefly(&rig), ["phone connected null", "ann true [phone,web]"]);
 
     // An operator ends the session.
     let (ended, _) = rig.claim_without_login(1, for_nobody("phone"));

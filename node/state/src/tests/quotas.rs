@@ -117,13 +117,17 @@ fn a_takeover_passes_at_the_connection_quota_and_a_dead_node_frees_its_part_at_o
     assert_eq!(rig.try_log_in(2, clean(&acme("c")), ""), refused);
     assert_eq!(rig.refusals(), 1);
     rig.admitted(2, clean("$tenant/other/c"), "");
-    rig.admitted(2, persistent(&acme("b")), &acme("bob"));
-    assert_eq!(rig.state.user_usage(&acme("ann")), Usage::default());
+    rig.admitted(2, persistent(&acme("b")), &acme("ann"));
+    assert_eq!(rig.state.user_usage(&acme("ann")).connections, 1);
 
     rig.down(1, 2);
     assert_eq!(rig.state.tenant_usage("acme").connections, 1);
     rig.admitted(1, clean(&acme("c")), "");
-    assert_eq!(rig.try_log_in(1, persistent(&acme("b")), ""), refused, "a resume adds a connection");
+    assert_eq!(
+        rig.try_log_in(1, persistent(&acme("b")), &acme("ann")),
+        refused,
+        "a resume adds a connection"
+    );
 
     let quotas = Quotas { connections: Some(0), ..Quotas::default() };
     rig.set_tenant("acme", TenantConfig { quotas, ..TenantConfig::default() });
@@ -139,14 +143,17 @@ fn a_session_is_resumed_or_replaced_at_the_quota_but_not_taken_from_another_user
     assert_eq!(rig.try_log_in(1, persistent(&acme("a2")), &ann), over(QuotaScope::User, Resource::Sessions));
     rig.parked(&acme("b"), &bob, &acme("t"));
     assert_eq!(rig.try_log_in(1, persistent(&acme("c")), ""), over(QuotaScope::Tenant, Resource::Sessions));
-    assert_eq!(rig.try_log_in(1, persistent(&acme("b")), &ann), over(QuotaScope::User, Resource::Sessions));
+    assert_eq!(
+        rig.try_log_in(1, persistent(&acme("b")), &ann),
+        Outcome::Occupied(crate::Conflict::OtherUser)
+    );
     let prepare =
         Command::SubscribeClient { client: acme("c").into(), subscriptions: vec![], expiry_s: Some(9) };
     assert!(matches!(rig.run(1, prepare), Outcome::Unchanged(Unchanged::OverQuota(_))));
 
     rig.admitted(2, persistent(&acme("a")), &ann);
     rig.admitted(1, Claim { clean_start: true, ..persistent(&acme("a")) }, &ann);
-    rig.admitted(1, clean(&acme("b")), &ann);
+    rig.admitted(1, clean(&acme("b")), &bob);
     rig.admitted(1, persistent(&acme("c")), &bob);
 }
 
@@ -323,8 +330,8 @@ fn long_user_names_spread_the_corrections_over_several_reports() {
         rig.parked(&acme(&n.to_string()), user, &acme("t"));
     }
     rig.offer(kib(&acme("t"), 1), None);
-    for n in 0..users.len() {
-        rig.admitted(1, clean(&acme(&n.to_string())), "");
+    for (n, user) in users.iter().enumerate() {
+        rig.admitted(1, clean(&acme(&n.to_string())), user);
     }
     let backlogs = |rig: &Rig| users.iter().map(|user| rig.state.user_usage(user).backlog_bytes).sum::<u64>();
     assert_eq!(backlogs(&rig), 8 * KIB);

@@ -66,7 +66,8 @@ fn a_retained_will_is_charged_to_the_user_that_left_it() {
     for (claim, is_takeover) in
         [(clean("c"), false), (clean("c"), true), (persistent("c"), false), (persistent("c"), true)]
     {
-        let mut rig = rig(FEATURE_LEVEL, NodeLimits::default());
+        // At this level, another user can take over a client ID.
+        let mut rig = rig(crate::release::V0_4, NodeLimits::default());
         let with_will = Claim { will: will.clone(), ..claim.clone() };
         let outcome = rig.log_in(1, with_will, login("ann", ""), ConflictPolicy::default());
         let Outcome::Claimed { incarnation, .. } = outcome else { panic!("{outcome:?}") };

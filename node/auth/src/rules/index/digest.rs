@@ -69,7 +69,7 @@ mod tests {
             &[allow, deny][..],
             &[allow],
             &[deny, allow, "deny any b"],
-            &[deny, allow, "allow share g any a"],
+            &[deny, allow, "allow share g subscribe a"],
         ] {
             assert_ne!(digest(changed), before, "{changed:?}");
         }
