@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::identities::service_with;
 
 const SOON: Duration = Duration::from_secs(20);
-const AUTH: &str = "[auth]\nno_match = \"allow\"\nfailed_login_delay_ms = 0\n";
+const AUTH: &str = "[auth]\nfailed_login_delay_ms = 0\n";
 const SECRET: &str = "a secret of more than thirty-two bytes, for tests";
 
 fn options() -> Options {
