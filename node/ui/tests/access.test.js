@@ -102,6 +102,10 @@ test('a ban is lifted, and a group has members', async () => {
   await page.getByRole('button', { name: 'Lift the ban on a/b' }).click();
   await page.getByText('No bans').waitFor();
 
+  // The earlier tests have closed the topics, and members must be allowed to read those of their group.
+  const setRules = async (rules) =>
+    assert.ok((await page.request.put(`${nodes[0].url}api/v1/rules`, { data: { rules } })).ok());
+  await setRules(['allow subscribe chat/#']);
   await page.getByRole('link', { name: 'Groups' }).click();
   await page.getByRole('button', { name: 'New group' }).click();
   await page.getByLabel('Name', { exact: true }).fill('42');
@@ -114,6 +118,7 @@ test('a ban is lifted, and a group has members', async () => {
   await page.getByRole('button', { name: 'Remove…' }).click();
   await confirm(page, 'Remove');
   await page.getByText('No groups yet').waitFor();
+  await setRules([]);
   assert.deepEqual(faults, []);
   await close();
 });

@@ -11,6 +11,8 @@ const KEPT = new Set(
     'PostgreSQL MySQL MariaDB Kafka Redis OpenSearch Elasticsearch InfluxDB ClickHouse TimescaleDB Sparkplug',
     // ACL syntax.
     'allow deny user client address anonymous publish subscribe retain consume any',
+    // JWT claims.
+    'aud iat',
     // Examples of input.
     'earliest news log ff topic publisher',
   ].flatMap((line) => line.split(' ')),

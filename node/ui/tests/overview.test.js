@@ -64,6 +64,8 @@ describe('the overview', () => {
       '-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost';
     shell(`${issue('ca')} && ${issue('server')} ${leaf} && ${issue('client')} ${leaf}`);
     await startNodes();
+    // A listener that verifies client certificates closes the topics.
+    shell(`rookery rules add 'allow any #' --api ${nodes[0].api}`);
   });
   after(stopNodes);
 
