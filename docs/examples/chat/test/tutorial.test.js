@@ -95,8 +95,10 @@ test('the tutorial makes a chat room from the packed client', async (context) =>
   await bob.waitForFunction("first.status === 'unauthorized'")
   await bob.evaluate("window.second = logIn('bob', 'a long passphrase')")
   await bob.waitForFunction("first.status === 'connected' && second.status === 'connected'")
-  await bob.evaluate("window.room = logIn('ann', 'a long passphrase').group('lobby'); room.send('Hi')")
-  await bob.waitForFunction("second.status === 'replaced' && room.messages[0].status === 'sent'")
+  await bob.evaluate("window.third = logIn('ann', 'a long passphrase'); third.group('lobby').send('Hi')")
+  await bob.waitForFunction("third.status === 'unauthorized'")
+  const statuses = await bob.evaluate("[second.status, third.group('lobby').messages[0].status]")
+  assert.deepEqual(statuses, ['connected', 'sending'])
 
   process.kill(nodes[0].pid, 'SIGKILL')
   await say('Still there?')

@@ -20,7 +20,7 @@ import { isFilter, isLevel, isText, isTopic, LEVEL_BYTES_MAX } from './topics.js
  * @property {string} org the second level of all topics
  * @property {string} user the MQTT username
  * @property {string} [password]
- * @property {string} clientId unique per device, and the same in all of its tabs
+ * @property {string} clientId unique per user and device, and the same in all of its tabs
  * @property {import('./store.js').KeyValueStorage | null} [storage] `localStorage` in browsers, by default
  * @property {() => number} [now] the clock for unsent messages and IDs; it does not affect the order
  * @property {(key: string, offset: number) => Promise<import('./records.js').Entry[]>} [backfill] fetches history that

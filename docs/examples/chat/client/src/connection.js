@@ -20,6 +20,7 @@ const BACKOFF_MAX_MS = 3_000
 /** Reason codes after which reconnecting is futile, or would disconnect another device. @type {Map<unknown, Status>} */
 const FINAL = new Map([
   [0x8e, 'replaced'],
+  [0x85, 'unauthorized'],
   [0x86, 'unauthorized'],
   [0x87, 'unauthorized'],
   [0x8a, 'unauthorized']
