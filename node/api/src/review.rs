@@ -27,6 +27,7 @@ const OPERATIONS: &[&str] = &[
     "listGroups",
     "listMembers",
     "listUsers",
+    "getUserBacklog",
 ];
 
 pub(super) fn admits(role: Role, route: &Route) -> bool {

@@ -9,7 +9,7 @@ use std::io::{IsTerminal as _, stderr, stdin};
 use std::num::NonZeroU32;
 use std::path::Path;
 
-use api::presence::{USER_CLIENTS_MAX, UserPresence};
+use api::presence::{UserBacklog, UserPresence};
 use api::settings::{UserInfo, UserPage, UserRequest};
 use auth::UserTable;
 use auth::scram::{SALT_BYTES, Verifier};
@@ -91,11 +91,9 @@ pub async fn run(command: UsersCommand, format: Format) -> Result<(), Failure> {
 
 /// Describes the queued messages that removing the user would discard, if any.
 pub(crate) async fn removal_loss(api: &Api, name: &str) -> Result<Option<String>, Failure> {
-    let UserPresence { clients, .. } = api.get(&format!("{}/presence", path(name))).await?;
-    let queued: u64 = clients.iter().filter_map(|client| client.queued).sum();
-    let is_partial = clients.len() == USER_CLIENTS_MAX;
-    let bound = if is_partial { "at least " } else { "" };
-    Ok((queued > 0 || is_partial).then(|| format!("the queued messages ({bound}{queued}) of its sessions")))
+    let UserBacklog { queued, partial, .. } = api.get(&format!("{}/backlog", path(name))).await?;
+    let bound = if partial { "at least " } else { "" };
+    Ok((queued > 0 || partial).then(|| format!("the queued messages ({bound}{queued}) of its sessions")))
 }
 
 async fn add(

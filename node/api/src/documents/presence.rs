@@ -3,9 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The most clients that [`UserPresence`] lists.
-pub const USER_CLIENTS_MAX: usize = 1_000;
-
 /// A user's clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserPresence {
@@ -33,6 +30,14 @@ pub struct UserClient {
     pub listener: Option<String>,
     /// Connection time, as Unix time in milliseconds; `null` if the client is offline.
     pub since_ms: Option<u64>,
-    /// Messages queued for its persistent session; `null` for a clean session.
-    pub queued: Option<u64>,
+}
+
+/// The messages that removing a user would discard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UserBacklog {
+    pub username: String,
+    /// Messages queued for the user's persistent sessions.
+    pub queued: u64,
+    /// The user has more than 1,000 clients, and only that many were counted.
+    pub partial: bool,
 }

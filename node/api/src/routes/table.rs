@@ -254,6 +254,9 @@ fn clients() -> Vec<Route> {
         get(VIEWER, "/api/v1/users/{name}/presence", clients::presence::show)
             .for_tenants()
             .named("getUserPresence", "Get a user's online status and connected clients"),
+        get(VIEWER, "/api/v1/users/{name}/backlog", clients::presence::backlog)
+            .for_tenants()
+            .named("getUserBacklog", "Count the messages queued for a user's sessions"),
         get(VIEWER, "/api/v1/subscriptions", subscriptions::list)
             .for_tenants()
             .named("listSubscriptions", "List subscriptions of all clients"),

@@ -106,6 +106,7 @@ pub(crate) fn calls() -> Vec<(&'static str, &'static str, Value, u16, &'static s
         ("listClientQueue", "/api/v1/clients/a%2Fb/queue", none.clone(), 200, r#""topic":"t/1""#),
         ("listClientSubscriptions", "/api/v1/clients/a%2Fb/subscriptions", none.clone(), 200, "t/#"),
         ("getUserPresence", "/api/v1/users/ann/presence", none.clone(), 200, r#""online":false"#),
+        ("getUserBacklog", "/api/v1/users/ann/backlog", none.clone(), 200, r#""queued":0"#),
         (
             "subscribeClient",
             "/api/v1/clients/later/subscriptions",

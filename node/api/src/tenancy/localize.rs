@@ -10,7 +10,7 @@ use crate::error::ApiError;
 use crate::events::Event;
 use crate::flows::{FlowDetails, FlowInfo, FlowOnNode, FlowPage, FlowsImported};
 use crate::messages::{RetainedInfo, RetainedItem, RetainedMessage, RetainedPage};
-use crate::presence::{UserClient, UserPresence};
+use crate::presence::{UserBacklog, UserClient, UserPresence};
 use crate::presubscriptions::{GroupInfo, GroupPage, MemberPage, Subscribed, SubscribedFilter};
 use crate::queues::{
     DeadLetter, DeadLetterInfo, DeadLetterPage, Job, JobInfo, JobPage, JobWorker, QueueInfo, QueueList,
@@ -107,6 +107,7 @@ localize! {
     QueuePage { messages: nested }
     QueuedInfo { topic: topic }
     UserPresence { username: name, clients: nested }
+    UserBacklog { username: name }
     UserClient { clientid: name }
     SubscriptionPage { subscriptions: nested, next: cursor }
     SubscriptionInfo { client: name, filter: topic }
