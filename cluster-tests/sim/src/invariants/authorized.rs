@@ -8,6 +8,8 @@
 //! A session belongs to its user: no other user resumes or discards it, and a user whose name is reused gets nothing that
 //! was published before it existed, except retained messages. [`delivered`](super::delivered), [`order`](super::order),
 //! [`once`](super::once) and [`sessions_kept`](super::sessions_kept) check that a denial that is reverted costs nothing.
+//! Seen to fail in release 0.4: seeds 7 and 10 deliver by withdrawn rules, memberships and tokens, and to a reused username;
+//! in seed 7, another user also takes over a session.
 
 use std::collections::BTreeMap;
 
