@@ -44,9 +44,9 @@ pub(super) enum Admission {
     Unauthenticated,
     /// It came through the node's Unix socket.
     Socket,
-    /// It is a program on the node's machine, and there is nothing to protect.
+    /// A local caller without a key, admitted while the API is open.
     Open(Mode),
-    /// It asks for metrics, with the token for that.
+    /// A scraper that presented the metrics token.
     Scraper,
     /// It has the administrator's token.
     Token {

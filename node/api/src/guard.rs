@@ -266,7 +266,8 @@ impl Guard {
             })?;
         }
         let matched = request.extensions.get::<MatchedPath>().map(MatchedPath::as_str);
-        let (asks_who, is_scrape) = (matched == Some(ME), matched == Some(METRICS));
+        let asks_who = matched == Some(ME);
+        let is_scrape = matched == Some(METRICS);
         let needed = match Self::needed(request) {
             Some(needed) => needed,
             None if asks_who || is_scrape => Role::Viewer,

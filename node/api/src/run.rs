@@ -49,7 +49,8 @@ pub async fn run(
     let socket = env::blocking(move || AdminSocket::bind(&path)).await?;
     let tokens = env::blocking(move || [load_token(&settings), load_metrics_token(&settings)]).await;
     let [token, metrics_token] = tokens.map(|loaded| loaded.map_err(RunError::Token));
-    let (token, metrics_token) = (token?.map(StaticToken::new), metrics_token?.map(StaticToken::new));
+    let token = token?.map(StaticToken::new);
+    let metrics_token = metrics_token?.map(StaticToken::new);
     let (settings, runtime) = (config.api_oidc.clone(), Handle::current());
     let oidc =
         env::blocking(move || Oidc::open(&settings, &runtime)).await.map_err(RunError::Oidc)?.map(Arc::new);

@@ -158,7 +158,8 @@ impl Access {
         else {
             return ended(None);
         };
-        let (principal, asked) = (principal.clone(), login.clone());
+        let principal = principal.clone();
+        let asked = login.clone();
         backend
             .judge(login, Box::new(move |verdict: Verdict| ended(principal.contradiction(&asked, &verdict))));
     }

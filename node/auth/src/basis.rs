@@ -9,7 +9,7 @@ use crate::{CredentialRevision, Failure, Login, Principal, Verdict};
 
 const REJECTED: Failure =
     Failure::new(ReasonCode::NotAuthorized, "the authentication backend no longer accepts this login");
-/// With the code of an expired token, after which clients reconnect.
+/// The failure for a changed credential. Its reason code is that of an expired token, so clients reconnect.
 const CHANGED: Failure =
     Failure::new(ReasonCode::MaximumConnectTime, "the authentication backend has changed this login");
 
@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_kept_login_is_never_printed() {
-        let (username, password) = (Some("secret".into()), Some(Password::new(b"secret")));
+        let username = Some("secret".into());
+        let password = Some(Password::new(b"secret"));
         let basis = Basis::Login(Arc::new(Login { username, password, ..Login::default() }));
         assert_eq!(format!("{basis:?}"), "Login(…)");
     }

@@ -141,7 +141,8 @@ impl PasswordChecker {
         wrong: Verdict,
         judge: Judge,
     ) {
-        let (password, mut search) = (password_of(login), Search::new(candidates.to_vec(), former));
+        let password = password_of(login);
+        let mut search = Search::new(candidates.to_vec(), former);
         let FailureHistory { throttled, crowd, hidden } = login.failure_history;
         // A mismatch takes the slow path below, so that its timing does not reveal that the user exists.
         if let Some(verdict) = self.search_without_hashing(&mut search, password, throttled) {

@@ -106,7 +106,7 @@ pub struct Rule {
     pub(super) share: Option<Box<str>>,
     /// At least one, except in a rule for `connect`.
     pub(super) topics: Arc<[TopicPattern]>,
-    /// Its author has declared that what looks like a mistake is intended. Does not affect matching.
+    /// The `unchecked` keyword, which exempts the rule from validation. Does not affect matching.
     pub(super) is_unchecked: bool,
 }
 

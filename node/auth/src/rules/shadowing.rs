@@ -24,7 +24,9 @@ impl RuleIndex {
         if rule.is_connect() {
             return earlier(Actions::CONNECT, None).map(|position| Shadow { position, part: None });
         }
-        let (mut is_whole, mut first, mut partial) = (true, position, None);
+        let mut is_whole = true;
+        let mut first = position;
+        let mut partial = None;
         for (name, action) in Actions::NAMED.into_iter().filter(|(_, action)| rule.actions.has(*action)) {
             for topic in rule.topics.iter() {
                 let Some(at) = earlier(action, Some(topic)) else {

@@ -1,6 +1,6 @@
 //! Applies [`ReadAccess`] to the messages of existing subscriptions.
 //!
-//! Every delivery is judged by the current rules and the connection's credential, whoever made its subscription and when. The
+//! Every delivery is authorized against the current rules and the connection's credential, whatever its subscription's origin. The
 //! replicated state cannot do that: a client's own rules come with its credentials, and only the node of its connection has
 //! them. A denial may be a mistake, so the subscription stays and its messages are withheld. Only leaving a group ends both.
 

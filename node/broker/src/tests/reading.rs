@@ -266,7 +266,7 @@ impl Rig {
         let tenant = self.tenant.as_ref().map_or_else(String::new, |tenant| format!("tenant {tenant} "));
         let mut rules = vec!["allow publish,retain #".to_owned()];
         for line in lines.iter().map(|line| line.replace("{tenant}", &tenant)) {
-            // Whoever may read is a worker too. `tests/default_policy.rs` tells the two apart.
+            // Readers are also granted `consume`. `tests/default_policy.rs` tells the two apart.
             let is_grant = line.starts_with("allow") && !line.contains("share");
             let line = if is_grant { line.replace("subscribe", "subscribe,consume") } else { line };
             match line.contains("{c}") {

@@ -101,7 +101,8 @@ pub async fn import(
     TextBody(text): TextBody,
 ) -> Reply<FlowsImported> {
     run_to_completion(async move {
-        let (member, before) = (member_of(&node)?, all(&node, &caller, &view)?);
+        let member = member_of(&node)?;
+        let before = all(&node, &caller, &view)?;
         let stored = local_names(&before, &view);
         let parse = move || {
             let wanted = parsed(&text, &stored)?;

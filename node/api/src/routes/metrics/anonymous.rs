@@ -2,7 +2,7 @@
 
 use prometheus::proto::{LabelPair, MetricFamily};
 
-/// A comment in the exposition, for whoever misses a series.
+/// The comment that explains why an unauthenticated scrape omits some series.
 pub(super) const NOTICE: &str =
     "# Series with names are omitted: they require an API key with the role viewer.\n";
 

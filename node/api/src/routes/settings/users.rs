@@ -149,7 +149,7 @@ pub(super) fn rotation(member: &Member, users: UserBatch, grace_s: u64) -> Resul
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Removing {
-    /// Remove only the credentials, for a user who moves to another authenticator. Whoever logs in with this name next gets
+    /// Remove only the credentials, for a user who moves to another authenticator. The next login with this name inherits
     /// its sessions, memberships, quotas and delayed messages.
     #[serde(default)]
     keep_sessions: bool,

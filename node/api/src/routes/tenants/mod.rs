@@ -109,7 +109,8 @@ fn check_reuse(node: &Node, member: &Member, tenant: &Tenant) -> Result<(), ApiE
     let config = node.config();
     let listeners = config.listeners.enabled().map(|(_, listener)| listener);
     let own: Vec<_> = listeners.filter(|it| it.tenant.is_some_and(|name| name.0 == *tenant)).collect();
-    let (http, database) = (&config.auth_http, &config.auth_database);
+    let http = &config.auth_http;
+    let database = &config.auth_database;
     let sources = [
         ("the HTTP callback", http.url.is_some() && (http.tenant_field.is_some() || !own.is_empty())),
         ("the database", database.url.is_some() && (database.tenant_column.is_some() || !own.is_empty())),

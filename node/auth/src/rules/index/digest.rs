@@ -23,7 +23,8 @@ impl RuleIndex {
     pub fn digest(&self, subject: &Subject<'_>) -> u64 {
         let digests = self.digests.get_or_init(|| self.compute_digests());
         subject.localized(|subject| {
-            let (names, mut sum) = (Names::of(subject), digests.of_shares);
+            let names = Names::of(subject);
+            let mut sum = digests.of_shares;
             Conditions::of_client(&names, None).for_each_key(&self.shapes, |key| {
                 sum = sum.wrapping_add(digests.by_key.get(&key).copied().unwrap_or(0));
             });
@@ -34,7 +35,8 @@ impl RuleIndex {
     fn compute_digests(&self) -> Digests {
         let mut digests = Digests::default();
         for &(key, position) in &self.filed {
-            let (rule, mut hasher) = (&self.rules.0[position as usize], DefaultHasher::new());
+            let rule = &self.rules.0[position as usize];
+            let mut hasher = DefaultHasher::new();
             (position, rule.to_string()).hash(&mut hasher);
             let sum = if rule.share.is_some() {
                 &mut digests.of_shares
@@ -62,7 +64,8 @@ mod tests {
                 ..Subject::default()
             })
         };
-        let (deny, allow) = ("deny client c any a", "allow user ann any #");
+        let deny = "deny client c any a";
+        let allow = "allow user ann any #";
         let before = digest(&[deny, allow]);
         assert_eq!(digest(&[deny, allow, "allow user bob any #", "deny client d* any #"]), before);
         for changed in [

@@ -22,7 +22,7 @@ pub(super) struct Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Condition {
     None,
-    /// With an index into [`Conditions::names`].
+    /// A name condition, with its index into [`Conditions::names`].
     Name(usize, Affix),
     Network {
         prefix_bits: u8,

@@ -127,14 +127,16 @@ impl RuleIndex {
         let matches = |Entry { position, topic }| {
             #[cfg(test)]
             tests::count_step();
-            let (rule, topic) = (&self.rules.0[position as usize], topic as usize);
+            let rule = &self.rules.0[position as usize];
+            let topic = topic as usize;
             matches(position as usize, rule, rule.topics.get(topic..=topic).unwrap_or_default())
         };
         let mut best = u32::MAX;
         search.conditions.for_each_key(&self.shapes, |key| {
             for (effect, root) in self.roots.get(&key).into_iter().flatten().enumerate() {
                 let Some(root) = *root else { continue };
-                let (actions, accepts_overlap) = (search.actions[effect], search.accepts_overlap[effect]);
+                let actions = search.actions[effect];
+                let accepts_overlap = search.accepts_overlap[effect];
                 Walk { tries: &self.tries, actions, accepts_overlap, matches: &matches, best: &mut best }
                     .descend(root, search.filter);
             }

@@ -37,7 +37,7 @@ struct Node {
     /// Patterns that continue with `#`.
     rests: Vec<Entry>,
     variable: Option<NodeId>,
-    /// With the hash of their level.
+    /// The literal children, each with the hash of its level.
     literals: Vec<(NodeId, u64)>,
     /// The union of the literal children, if there are many.
     merged: Option<NodeId>,
@@ -76,7 +76,8 @@ impl Tries {
         entry: Entry,
         actions: Actions,
     ) {
-        let (mut at, mut steps) = (root, steps.into_iter().enumerate());
+        let mut at = root;
+        let mut steps = steps.into_iter().enumerate();
         loop {
             let node = &mut self.nodes[at as usize];
             node.actions = node.actions.and(actions);
@@ -105,7 +106,8 @@ impl Tries {
 
     /// Call this after the last insertion. It lets `devices/+/x` skip the level that has a child for each device.
     pub fn merge_wide_levels(&mut self) {
-        let (nodes_max, mut at) = (self.nodes.len() * GROWTH_MAX, 0);
+        let nodes_max = self.nodes.len() * GROWTH_MAX;
+        let mut at = 0;
         while at < self.nodes.len() && self.nodes.len() < nodes_max {
             if self.nodes[at].literals.len() > FAN_OUT_MAX {
                 let merged = self.add_node(u32::MAX);
